@@ -167,6 +167,6 @@ func (b *bench) loginOptions() logins.Options {
 func (b *bench) herdOptions() herd.Options {
 	return herd.Options{
 		Plugin: b.tpmPluginPath(), Version: b.version, DataDir: b.dataDir,
-		Hosts: b.fullOrShort(10_000, 1000), SmallHosts: b.fullOrShort(1000, 100), Rounds: 3, Logf: b.notef,
+		Hosts: b.fullOrShort(10_000, 1000), SmallHosts: b.fullOrShort(1000, 100), Logf: b.notef,
 	}
 }

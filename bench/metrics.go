@@ -70,13 +70,13 @@ func scaleMetrics() (metrics []namedMetric) {
 
 // herdMetrics returns the metrics for a herd of the given size. Its cost per host is compared with
 // that of a herd a tenth as large.
-func herdMetrics(hosts int, maxGrowth float64) []namedMetric {
+func herdMetrics(hosts int) []namedMetric {
 	prefix := fmt.Sprintf("herd_%d_", hosts)
 	return []namedMetric{
-		{prefix + "seconds", noTarget("seconds until every host has logged in")},
-		{prefix + "p99_seconds", noTarget("seconds until 99 % have logged in")},
-		{prefix + "refused", atMost(0, "hosts that got an error other than a deferral")},
-		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), atMost(maxGrowth, "seconds per host ÷ the same for a tenth of the hosts")},
+		{prefix + "seconds", noTarget("seconds until every host has its certificate")},
+		{prefix + "p99_seconds", noTarget("seconds until 99 % have their certificates")},
+		{prefix + "backed_off", noTarget("hosts that had to wait for another attempt")},
+		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), noTarget("seconds per host ÷ the same for a tenth of the hosts")},
 	}
 }
 
@@ -158,18 +158,17 @@ var defaultSections = []section{
 	},
 	{
 		"A herd after a power cut",
-		"All hosts log in to three nodes at the same moment, after a reboot. Each host has a TPM in memory and its own instance of the agent's client, and was enrolled beforehand. " +
-			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. The times and the growth are medians of three rounds, because the growth in a single round varies from 1.2 to 2.1. In each round, the small herd runs three times and the large herd once. " +
-			"A challenge and a request each time out after 60 seconds. The plugin serves waiting logins first, and defers the challenge requests that it cannot serve in time. All waiting counts.\n\n" +
-			"The large herd costs more per host because it needs about one deferral for each host. OpenBao forwards and audits a deferred request like any other, which takes about 3 ms of the 12 ms that a login needs. " +
-			"In a run with neither deferrals nor second requests to another node, the CPU time per host grew only 1.09 times, but 55 hosts got an error. " +
-			"Most logins of that run waited less than 10 seconds, but some waited more than a minute, in queues that the plugin cannot reorder. " +
-			"A herd of 10,000 clients of " + releasedCommit + ", which repeat a deferred request every second, got in after 185 seconds, with no error but HTTP 429.\n\n" +
+		"All hosts boot at the same moment with an expired certificate. Each logs in, reads its PKI role, gets one certificate signed, reads the CRL and reports. " +
+			"All hosts try the three nodes in the same order, which starts with a standby. After a failed attempt, a host waits one to five minutes, as omen-agent does. " +
+			"Retryable errors count only as time. The run fails if a host is refused permanently, or gets no certificate.\n\n" +
+			"Each host has a TPM in memory and its own instance of omen-agent's client, and was enrolled beforehand. Unlike real hosts, they share one PKI role and one policy. " +
+			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. " +
+			"The small and the large herd each run once, and a single host's random retry delay can decide the total.\n\n" +
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
-			"on the disk's sync time, because each boot is a raft write, and on the key type of the listener's certificate (P-256 here). " +
-			"A real TPM adds its own time to each host, but not to the queue. Signing certificates is not included.",
-		slices.Concat(herdMetrics(1000, 1.1), herdMetrics(10_000, 1.6), []namedMetric{
-			{"herd_deferrals", noTarget("challenge requests that were deferred, in all herds")},
+			"on the disk's sync time, because each boot, certificate and report is a raft write, and on the key type of the listener's certificate (P-256 here). " +
+			"A real TPM adds its own time to each host, but not to the queue.",
+		slices.Concat(herdMetrics(1000), herdMetrics(10_000), []namedMetric{
+			{"herd_deferrals", noTarget("challenge requests that were deferred, in both herds")},
 			{"plugin_rss_mib", noTarget("peak resident MiB of the plugin on any node")},
 		}),
 	},

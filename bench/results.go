@@ -77,7 +77,7 @@ var sizingRows = []struct{ question, metric, format string }{
 	{"First `omen apply`, without SSH", "fleet_apply_seconds", "%s s"},
 	{"`omen plan`", "fleet_plan_seconds", "%s s"},
 	{"`omen status`", "fleet_status_seconds", "%s s"},
-	{"10,000 hosts log in at once after a power cut", "herd_10000_seconds", "%s s"},
+	{"10,000 hosts replace an expired certificate at once", "herd_10000_seconds", "%s s"},
 	{"Server CPU time for one check-in, about every 42 minutes", "check_in_ms", "%s ms"},
 	{"The same with a secret, about every 9 minutes", "check_in_ms_secrets", "%s ms"},
 }

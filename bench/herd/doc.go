@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package herd measures a thundering herd: every host of a fleet logs in at the same time after a
-// power cut. Start reading at [Measure].
+// Package herd measures a thundering herd: every host of a fleet needs a certificate at the same
+// time, after a power cut that has outlasted the old certificates. Start reading at [Measure].
 //
 // Each host has an in-memory TPM and its own instance of the agent's OpenBao client. The server
 // already knows each TPM, and sees its reset counter increase by one. The hosts log in to a raft

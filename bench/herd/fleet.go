@@ -41,9 +41,12 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	group.SetLimit(runtime.NumCPU())
 	for i := range f.hosts {
 		group.Go(func() (err error) {
-			f.hosts[i] = &host{name: fmt.Sprintf("bench-%05d", i), connectSlots: connectSlots}
+			f.hosts[i] = &host{name: fmt.Sprintf("bench-%05d", i), version: o.Version, connectSlots: connectSlots}
 			f.hosts[i].tpm, err = attacker.NewTPM(vendor, attacker.P256)
-			return err
+			if err != nil {
+				return err
+			}
+			return f.hosts[i].prepareKey(ctx)
 		})
 	}
 	if err := group.Wait(); err != nil {
@@ -55,30 +58,37 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.createClients(ctx); err != nil {
+	if f.leader, err = f.cluster.Leader(ctx); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
 }
 
-// createClients creates an OpenBao client for each host. It rotates the address list for each
-// client, so that different hosts prefer different nodes. This imitates a fleet whose hosts list
-// the nodes in different orders.
-func (f *fleet) createClients(ctx context.Context) (err error) {
-	if f.leader, err = f.cluster.Leader(ctx); err != nil {
-		return err
-	}
+// createClients creates an OpenBao client for each host. Like hosts that have joined one fleet, all
+// clients try the nodes in the same order, which starts with first.
+func (f *fleet) createClients(first *baotest.Node) (err error) {
 	addresses := f.cluster.Addresses()
-	for i, h := range f.hosts {
-		first := i % len(addresses)
-		h.client, err = bao.New(bao.Config{
-			Addresses: slices.Concat(addresses[first:], addresses[:first]), CAFile: f.cluster.CAFile, AuthPath: authPath,
-		})
+	i := slices.Index(addresses, first.Address)
+	addresses = slices.Concat(addresses[i:], addresses[:i])
+	for _, h := range f.hosts {
+		h.client, err = bao.New(bao.Config{Addresses: addresses, CAFile: f.cluster.CAFile, AuthPath: authPath})
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// preferStandby makes all hosts try a standby first, as they do after two elections out of three.
+func (f *fleet) preferStandby(ctx context.Context) error {
+	standbys, err := f.cluster.Standbys(ctx)
+	if err != nil {
+		return err
+	}
+	if len(standbys) == 0 {
+		return errors.New("the cluster has no standby")
+	}
+	return f.createClients(standbys[0])
 }
 
 // Close stops the servers.
@@ -88,9 +98,12 @@ func (f *fleet) Close() error { return f.cluster.Close() }
 // client's timeout on a slow machine.
 const importBatchSize = 1000
 
-// enrol mounts the auth method and adds all hosts to the allow-list.
+// enrol configures the server and adds all hosts to the allow-list.
 func (f *fleet) enrol(ctx context.Context) error {
-	if err := f.mountAuthMethod(ctx); err != nil {
+	if err := f.createClients(f.leader); err != nil {
+		return err
+	}
+	if err := f.configureServer(ctx); err != nil {
 		return err
 	}
 	for batch := range slices.Chunk(f.hosts, importBatchSize) {
@@ -108,7 +121,12 @@ func (f *fleet) pinAKs(ctx context.Context) error {
 	for _, h := range f.hosts {
 		group.Go(func() error {
 			defer h.client.Close()
-			if err := h.loginWithRetry(ctx, new(loginHistory)); err != nil {
+			history := new(loginHistory)
+			err := history.retry(ctx, func() error {
+				_, err := h.attemptLogin(ctx, history)
+				return err
+			})
+			if err != nil {
 				return fmt.Errorf("first login of %s: %w", h.name, err)
 			}
 			return nil
@@ -117,7 +135,13 @@ func (f *fleet) pinAKs(ctx context.Context) error {
 	return group.Wait()
 }
 
-func (f *fleet) mountAuthMethod(ctx context.Context) error {
+// hostPolicy is shared by all hosts, like the PKI role, which shortens the setup.
+const hostPolicy = `
+path "` + pkiMount + `/roles/` + role + `" { capabilities = ["read"] }
+path "` + pkiMount + `/sign/` + role + `" { capabilities = ["update"] }
+path "` + authPath + `/host/+/report" { capabilities = ["update"] }`
+
+func (f *fleet) configureServer(ctx context.Context) error {
 	var audiences []string
 	for _, node := range f.hosts[0].client.Nodes() {
 		audiences = append(audiences, node.Audience)
@@ -130,8 +154,12 @@ func (f *fleet) mountAuthMethod(ctx context.Context) error {
 		{authPath + "/config", map[string]any{"hardware_roots": f.vendorPEM, "audiences": audiences}},
 		{authPath + "/role/" + role, map[string]any{
 			"pcr_bank": "sha256", "pcrs": "0,1,2,3,4,5,6,7", "token_no_default_policy": true,
-			"way_in": "allow-list", "ek_classes": "hardware",
+			"way_in": "allow-list", "ek_classes": "hardware", "token_policies": role,
 		}},
+		{"sys/policies/acl/" + role, map[string]any{"policy": hostPolicy}},
+		{"sys/mounts/" + pkiMount, map[string]any{"type": "pki"}},
+		{pkiMount + "/root/generate/internal", map[string]any{"common_name": "herd", "key_type": "ec", "ttl": "720h"}},
+		{pkiMount + "/roles/" + role, map[string]any{"allowed_domains": domain, "allow_subdomains": true, "key_type": "ec"}},
 	} {
 		if _, err := f.leader.Write(ctx, w.path, w.data); err != nil {
 			return err

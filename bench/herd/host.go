@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http/httptrace"
 	"strings"
 	"sync"
@@ -20,11 +19,16 @@ import (
 const (
 	role     = "bench"
 	authPath = "auth/tpm"
+	pkiMount = "pki_int"
+	domain   = "example.test"
 )
 
 // A host is a simulated machine with a TPM and an OpenBao client.
 type host struct {
 	name         string
+	version      string
+	csr          []byte
+	publicKey    []byte // public key in csr
 	tpm          *attacker.TPM
 	client       *bao.Client
 	connectSlots chan struct{} // semaphore that enforces maxConnecting across all hosts
@@ -44,31 +48,12 @@ func (h *host) simulatePowerCut() {
 	h.client.Close()
 }
 
-// A loginHistory records the retries and errors of one host until it has logged in.
+// A loginHistory records the retries and errors of one host during its renewal.
 type loginHistory struct {
 	attempts        int      // first attempt plus retries after a backoff
 	restarts        int      // logins that were restarted within an attempt
 	httpErrors      []string // rejections and other HTTP errors
 	transportErrors []string // errors of requests that got no response
-}
-
-// loginWithRetry retries until the host has logged in or ctx is done. It backs off for 5 to 15
-// seconds between attempts. The real agent waits at least a minute, so this puts more load on the
-// server.
-func (h *host) loginWithRetry(ctx context.Context, history *loginHistory) error {
-	for {
-		history.attempts++
-		err := h.attemptLogin(ctx, history)
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		backoff := time.Duration((5 + 10*rand.Float64()) * float64(time.Second)) //nolint:gosec // jitter needs no secure randomness
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
-			return err
-		}
-	}
 }
 
 // restartWindow is the time for which the agent keeps restarting a login while cluster nodes are
@@ -78,35 +63,39 @@ const restartWindow = 30 * time.Second
 // attemptLogin imitates one login attempt of the agent. If a rejection calls for a restart, it
 // restarts the login, at most once per rejection rule. If a login gets no response, it keeps
 // restarting for up to restartWindow.
-func (h *host) attemptLogin(ctx context.Context, history *loginHistory) error {
+func (h *host) attemptLogin(ctx context.Context, history *loginHistory) (*bao.Session, error) {
 	seenRules := map[attest.Rule]bool{}
 	var deadline time.Time
 	for {
-		err := h.loginOnce(ctx)
+		session, err := h.loginOnce(ctx)
 		var e *bao.Error
 		if !errors.As(err, &e) || ctx.Err() != nil {
-			return err // the login succeeded, or the measurement is over
+			return session, err // the login succeeded, or the measurement is over
 		}
 		history.recordError(e)
 		switch {
 		case !e.NeedsNewChallenge():
-			return err
+			return nil, err
 		case e.Kind == bao.KindRefused:
 			if seenRules[e.Rule] {
-				return err
+				return nil, err
 			}
 			seenRules[e.Rule] = true
 		case deadline.IsZero():
 			deadline = time.Now().Add(restartWindow)
 		case time.Now().After(deadline):
-			return err
+			return nil, err
 		}
 		history.restarts++
 	}
 }
 
-// recordError records the error of a failed request.
-func (h *loginHistory) recordError(e *bao.Error) {
+// recordError records the error of a failed request. It ignores nil and other errors.
+func (h *loginHistory) recordError(err error) {
+	e, ok := errors.AsType[*bao.Error](err)
+	if !ok {
+		return
+	}
 	if e.Status != 0 {
 		h.httpErrors = append(h.httpErrors, fmt.Sprintf("%s: %s (HTTP %d) %s", e.Op, e.Kind, e.Status, e.Rule))
 		return
@@ -116,17 +105,16 @@ func (h *loginHistory) recordError(e *bao.Error) {
 	h.transportErrors = append(h.transportErrors, e.Op+": "+strings.TrimSpace(cause))
 }
 
-func (h *host) loginOnce(ctx context.Context) error {
+func (h *host) loginOnce(ctx context.Context) (*bao.Session, error) {
 	challenge, node, err := h.requestChallenge(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	login, err := h.tpm.Answer(challenge, attacker.Login{Role: role, Audience: node.Audience})
+	login, err := h.tpm.Answer(challenge, attacker.Login{Role: role, Audience: node.Audience, Keys: [][]byte{h.publicKey}})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, err = h.client.Login(ctx, node, *login)
-	return err
+	return h.client.Login(ctx, node, *login)
 }
 
 // requestChallenge requests a login challenge. It holds a connection slot only until the connection

@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// A herdResult describes the logins of many hosts that all started at the same time.
+// A herdResult describes the renewals of many hosts that all started at the same time.
 type herdResult struct {
-	elapsed        time.Duration   // time until the last host had logged in
-	latencies      []time.Duration // time until each host had logged in, sorted ascending
+	elapsed        time.Duration   // time until the last host had its certificate
+	latencies      []time.Duration // time until each host had its certificate, sorted ascending
 	rejectedHosts  int             // number of hosts that got an error other than a deferral
 	retriedHosts   int             // number of hosts whose first login failed
 	backedOffHosts int             // number of hosts that retried after a backoff
@@ -27,13 +27,13 @@ func (r *herdResult) percentile(p int) time.Duration {
 	return r.latencies[min(len(r.latencies)*p/100, len(r.latencies)-1)]
 }
 
-// herdTimeout returns a generous limit for the time that a herd may take to log in.
+// herdTimeout returns a generous limit for the time that a herd may take to get its certificates.
 func herdTimeout(hosts int) time.Duration {
-	return 2*time.Minute + time.Duration(hosts)*30*time.Millisecond
+	return 10*time.Minute + time.Duration(hosts)*30*time.Millisecond
 }
 
-// runHerd simulates a power cut on the hosts and starts all their logins at once. It returns an
-// error if any host has not logged in within herdTimeout.
+// runHerd simulates a power cut on the hosts and starts all their renewals at once. It returns an
+// error if any host is refused permanently, or has no certificate within herdTimeout.
 func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, herdTimeout(len(hosts)))
 	defer cancel()
@@ -52,12 +52,13 @@ func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 		wg.Go(func() {
 			var history loginHistory
 			<-start
-			err := h.loginWithRetry(ctx, &history)
+			issuedAt, err := h.renew(ctx, &history)
 			mu.Lock()
 			defer mu.Unlock()
-			result.latencies[i] = time.Since(startTime)
+			result.latencies[i] = issuedAt.Sub(startTime)
 			result.add(&history)
 			if err != nil {
+				result.latencies[i] = time.Since(startTime)
 				errs = append(errs, err)
 			}
 		})
@@ -65,10 +66,10 @@ func runHerd(ctx context.Context, hosts []*host) (*herdResult, error) {
 	startTime = time.Now()
 	close(start)
 	wg.Wait()
-	result.elapsed = time.Since(startTime)
 	slices.Sort(result.latencies)
+	result.elapsed = result.percentile(100)
 	if len(errs) > 0 {
-		return result, fmt.Errorf("%d are not in after %s, one of them because of: %w", len(errs), result.elapsed.Round(time.Second), errs[0])
+		return result, fmt.Errorf("%d have no certificate after %s, one of them because of: %w", len(errs), result.elapsed.Round(time.Second), errs[0])
 	}
 	return result, nil
 }
@@ -94,7 +95,7 @@ func (r *herdResult) secondsPerHost() float64 { return r.elapsed.Seconds() / flo
 // String returns a one-line summary.
 func (r *herdResult) String() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "herd of %d: all in after %.2f s, half after %.2f s, 99 of 100 after %.2f s; "+
+	fmt.Fprintf(&text, "herd of %d: all done after %.2f s, half after %.2f s, 99 of 100 after %.2f s; "+
 		"%.2f ms of processor time a host in the servers and plugins; %d got an error, %d restarted the login, %d backed off",
 		len(r.latencies), r.elapsed.Seconds(), r.percentile(50).Seconds(), r.percentile(99).Seconds(),
 		r.cpuTime.Seconds()*1000/float64(len(r.latencies)), r.rejectedHosts, r.retriedHosts, r.backedOffHosts)
