@@ -21,30 +21,30 @@ type AlarmKind string
 
 // The kinds of an [Alarm].
 const (
-	AlarmExpiry      AlarmKind = alarm.KindExpiry    // a certificate is close to expiry
-	AlarmMissing     AlarmKind = "not-installed"     // a certificate is not installed
-	AlarmKey         AlarmKind = "key"               // a sealed key is not available to its service
-	AlarmInterrupted AlarmKind = "unproven"          // an installation was interrupted
-	AlarmRenewal     AlarmKind = alarm.KindRenewal   // renewals have failed, are in a cooldown, or are not running
-	AlarmNotServed   AlarmKind = alarm.KindNotServed // a service does not present the installed certificate
-	AlarmClock       AlarmKind = "clock"             // this host's clock differs from OpenBao's
-	AlarmLockout     AlarmKind = "tpm-lockout"       // the TPM is in dictionary attack lockout
+	AlarmExpiry      AlarmKind = "expiry"        // a certificate is close to expiry
+	AlarmMissing     AlarmKind = "not-installed" // a certificate is not installed
+	AlarmKey         AlarmKind = "key"           // a sealed key is not available to its service
+	AlarmInterrupted AlarmKind = "unproven"      // an installation was interrupted
+	AlarmRenewal     AlarmKind = "renewal"       // renewals have failed, are in a cooldown, or are not running
+	AlarmNotServed   AlarmKind = "served"        // a service does not present the installed certificate
+	AlarmClock       AlarmKind = "clock"         // this host's clock differs from OpenBao's
+	AlarmLockout     AlarmKind = "tpm-lockout"   // the TPM is in dictionary attack lockout
 
-	AlarmCAExpiry       AlarmKind = alarm.KindCAExpiry // a CA in a certificate's chain is close to expiry
-	AlarmCRL            AlarmKind = "crl"              // a certificate revocation list has expired
-	AlarmEntityPolicies AlarmKind = "entity"           // the host gets extra policies from its OpenBao identity entity
+	AlarmCAExpiry       AlarmKind = "ca"     // a CA in a certificate's chain is close to expiry
+	AlarmCRL            AlarmKind = "crl"    // a certificate revocation list has expired
+	AlarmEntityPolicies AlarmKind = "entity" // the host gets extra policies from its OpenBao identity entity
 
-	AlarmSetup   AlarmKind = alarm.KindSetup   // a local check has found a problem
-	AlarmCheckIn AlarmKind = "check-in"        // the login of the last check-in failed
-	AlarmRevoked AlarmKind = "revoked"         // an installed certificate was revoked
-	AlarmStopped AlarmKind = alarm.KindStopped // a service was stopped, which is not a fault
+	AlarmSetup   AlarmKind = "setup"    // a local check has found a problem
+	AlarmCheckIn AlarmKind = "check-in" // the login of the last check-in failed
+	AlarmRevoked AlarmKind = "revoked"  // an installed certificate was revoked
+	AlarmStopped AlarmKind = "stopped"  // a service was stopped, which is not a fault
 
 	AlarmSecret AlarmKind = "secret" // a secret cannot be fetched or used
 
-	AlarmAttestation    AlarmKind = alarm.KindAttestation // Keylime has stopped attesting a host
-	AlarmQuarantine     AlarmKind = "quarantine"          // a host has violated its Keylime policy
-	AlarmVerifier       AlarmKind = "verifier"            // Keylime's verifier does not report attestation results
-	AlarmDuplicateAgent AlarmKind = "duplicate-agent"     // a host's TPM has registered a second Keylime agent
+	AlarmAttestation    AlarmKind = "attestation"     // Keylime has stopped attesting a host
+	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
+	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
+	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
 
 // AlarmKinds returns every kind of alarm that the agent can raise.

@@ -23,8 +23,8 @@ const AlarmTest AlarmKind = "test"
 
 const (
 	alarmCommandTimeout     = 30 * time.Second
-	maxAlarmReasonSize      = 512  // in bytes
-	maxAlarmHintSize        = 1024 // in bytes
+	maxAlarmReasonSize      = 512 // in bytes
+	maxAlarmHintSize        = 400 // in bytes
 	notificationLogFileName = "told-alarms"
 )
 
@@ -54,14 +54,17 @@ func (a *Agent) Notify(ctx context.Context, alarm Alarm) error {
 	}}.Run(ctx, a.root())
 }
 
-// alertReason returns an alarm's reason with the hint of the failure behind it.
-func alertReason(alarm Alarm, saved *stateFile) string {
-	reason := termsafe.ShortLine(alarm.Reason, maxAlarmReasonSize)
-	hint := saved.hintFor(alarm)
-	if hint == "" {
-		return reason
+// alertReason returns an alarm's reason with the hint of the failure behind it. It never shortens the hint,
+// because part of a command may be unsafe to run.
+func alertReason(a Alarm, saved *stateFile) string {
+	hint := termsafe.Line(saved.hintFor(a))
+	if len(hint) > maxAlarmHintSize {
+		hint = `run "omen-agent status" and "omen-agent doctor"`
 	}
-	return reason + "; hint: " + termsafe.ShortLine(hint, maxAlarmHintSize)
+	if hint != "" {
+		hint = "; hint: " + hint
+	}
+	return termsafe.ShortLine(a.Reason, maxAlarmReasonSize-len(hint)) + hint
 }
 
 // hintFor returns the recorded hint for an alarm, or "". Other alarms have their hint in their reason.

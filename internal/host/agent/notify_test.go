@@ -5,6 +5,7 @@ package agent
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/host/secrets"
@@ -43,5 +44,11 @@ func TestAlertCarriesItsHint(t *testing.T) {
 		if got := alertReason(raised, saved); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+	long := strings.Repeat("x", maxAlarmReasonSize)
+	saved.Failure.Hint = long
+	got := alertReason(Alarm{AlarmRenewal, alarm.Warning, "", long}, saved)
+	if len(got) > maxAlarmReasonSize || !strings.HasSuffix(got, `"omen-agent doctor"`) {
+		t.Errorf("a long reason and hint give %q", got)
 	}
 }
