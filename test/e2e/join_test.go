@@ -225,7 +225,7 @@ func TestJoinUsingOperatorCLI(t *testing.T) {
 		t.Errorf("omen apply does not report that the host still has its old name:\n%s", output)
 	}
 	checkExit(t, h.Host, must.Get(h.Run(ctx, joinCmd[0], "renew"))(t), 0, "row")
-	checkExit(t, h.Host, must.Get(h.Run(ctx, joinCmd[0], "report"))(t), 0, "not asked")
+	checkExit(t, h.Host, must.Get(h.Run(ctx, joinCmd[0], "report"))(t), 0, "tenant  installed")
 	env.runOmen(ctx, t, "", "apply", "--no-ssh", "--wait", "1s", "--file", "/etc/fleet.toml")
 }
 

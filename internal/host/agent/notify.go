@@ -6,13 +6,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"funlab.casa/omen/internal/shared/alarm"
 	"os"
 	"path/filepath"
 	"time"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
 )

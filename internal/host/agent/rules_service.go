@@ -34,6 +34,8 @@ func (f serviceFacts) state(now time.Time) (state observed.State, reason string)
 	switch {
 	case f.probe != nil && f.probe.PortClosed() && IsStopped(f.unit):
 		return observed.Stopped, f.unit.Name + " is not running, because it was stopped or never started"
+	case f.probe != nil && f.probe.PortClosed():
+		return observed.NotInUse, f.probe.Err.Error() + "; check that the service is running, and is configured to use the certificate on that port"
 	case f.probe != nil && f.probe.Err != nil:
 		return observed.NotInUse, f.probe.Err.Error()
 	case f.probe != nil:

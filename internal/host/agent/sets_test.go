@@ -180,7 +180,7 @@ func TestCommandsHandleAllCertificateSets(t *testing.T) {
 		t.Errorf("damaged: %v", r.orders)
 	}
 	a.config.Metrics.Textfile = "/srv/node-exporter/omen.prom"
-	writeFileWithParents(t, filepath.Join(root, a.config.Metrics.Textfile), "omen_build_info 1\n")
+	writeFileWithParents(t, filepath.Join(root, a.config.Metrics.Textfile), metricsMarker)
 	if _, err := a.Uninstall(t.Context()); err != nil {
 		t.Error(err)
 	}

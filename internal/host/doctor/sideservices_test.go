@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -141,6 +142,10 @@ var sideServiceCheckTests = map[string]func(*testing.T){
 		h.wantResult("secrets", Problem, "not unsealed since boot")
 		h.writeFile("run/omen-agent/secrets/wifi/psk", "SECRET", 0o600)
 		h.wantOK("secrets")
+		h.extraTOML = table + "service.unit = \"wifi.service\"\n"
+		h.units = []service.State{{Name: "wifi.service", Active: "activating", Sub: "auto-restart", Result: "exit-code"}}
+		h.wantResult("secrets", Problem, "keeps exiting and restarting")
+		h.extraTOML = table
 		writeState(`"away": true, "failure": {"message": "sealed"}`)
 		h.wantResult("secrets", Warning, "sealed")
 		writeState(`"service_failure": {"message": "job failed"}`)

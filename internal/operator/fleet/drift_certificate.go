@@ -4,7 +4,6 @@ package fleet
 
 import (
 	"crypto/x509"
-	"funlab.casa/omen/internal/shared/observed"
 	"slices"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
 )

@@ -4,12 +4,12 @@ package fleet
 
 import (
 	"fmt"
-	"funlab.casa/omen/internal/shared/observed"
 	"slices"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
 )

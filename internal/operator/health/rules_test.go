@@ -35,6 +35,7 @@ func TestHealthyFleetHasNoFindings(t *testing.T) {
 		t.Errorf("%q", describe(r))
 	}
 	f.cert.State = report.NotServed
+	f.cert.Observed = observed.Stopped
 	f.raise("stopped", "info")
 	if r := Assess(f.Snapshot, f.file); !r.OK || len(r.Findings) != 1 {
 		t.Errorf("with a stopped service: %q", describe(r))
