@@ -49,7 +49,12 @@ func checkConfiguration(_ context.Context, env *checkEnv) []Result {
 }
 
 func checkConfigurationFiles(_ context.Context, env *checkEnv) []Result {
-	return resultsOr(collectResults(env.fileErrs, env.errorResult), okResult("", "all files that agent.toml refers to are valid"))
+	results := collectResults(env.fileErrs, env.errorResult)
+	// Without the record, the host's report cannot show settings that were edited or left behind.
+	if _, err := config.ReadApplied(env.ConfigPath); err != nil {
+		results = append(results, env.errorResult(err)...)
+	}
+	return resultsOr(results, okResult("", "all files that agent.toml refers to are valid"))
 }
 
 func (env *checkEnv) errorResult(err error) []Result { return env.errorResultFor("", err) }

@@ -4,10 +4,13 @@ package doctor
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
+	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -50,6 +53,11 @@ var configurationCheckTests = map[string]func(*testing.T){
 	"configuration-files": func(t *testing.T) {
 		h := newHostWithoutTPM(t)
 		h.wantOK("configuration-files")
+		record := filepath.Join(filepath.Dir(h.writeConfig()), joindoc.DirName, config.AppliedName)
+		must.OK(t, os.MkdirAll(filepath.Dir(record), 0o755))
+		must.OK(t, os.WriteFile(record, []byte("{"), 0o600))
+		h.wantResult("configuration-files", Problem, "JSON")
+		must.OK(t, os.Remove(record))
 		h.writeFile("ca.pem", "no CA", 0o644)
 		h.openbao["ca_file"] = quoted(h.path("ca.pem"))
 		h.wantResult("configuration-files", Problem, "contains no certificate")

@@ -28,7 +28,7 @@ func ReadApplied(configPath string) (settings.Record, error) {
 	}
 	record, err := settings.ParseRecord(data)
 	if err != nil {
-		return nil, &Error{File: path, Err: err, Hint: "delete the file, and apply fleet.toml again. Settings that fleet.toml no longer has then stay on the host"}
+		return nil, &Error{File: path, Err: err, Hint: "if you have downgraded omen-agent, upgrade it again. Otherwise delete the file, and apply fleet.toml again. Settings that fleet.toml no longer has then stay on the host"}
 	}
 	return record, nil
 }
