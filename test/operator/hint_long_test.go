@@ -62,7 +62,10 @@ func TestHostCommandHints(t *testing.T) {
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 
 	runOmenLine(t, "quarantine web -y").expect(0)
-	runOmenLine(t, "host web").runHint("omen remove").expect(0)
+	if got := runOmenLine(t, "host web"); strings.Contains(got.stdout, "omen remove") {
+		t.Errorf("a hint, which is also sent in alerts, would ban the TPM:\n%s", got.stdout)
+	}
+	runOmenLine(t, "remove web -y").expect(0)
 	runOmenLine(t, "host web").runHint("omen hosts").expect(0)
 	runOmenLine(t, "release db").runHint("omen unban").expect(0, string(web.ID))
 }

@@ -86,8 +86,10 @@ func (c *checker) explainBootRefusal(h *host, f *Finding) {
 	if len(advice.Reasons) > 0 {
 		f.Message += " Reason: " + strings.Join(advice.Reasons, "; ") + "."
 	}
-	lines := []string{"If you did not expect its boot state to change, quarantine the host. Otherwise, " +
-		cmp.Or(advice.Hint, "accept the new state") + ". This finding clears at the host's next login."}
+	lines := []string{
+		"If you did not expect its boot state to change, quarantine the host: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke"),
+		"Otherwise, " + cmp.Or(advice.Hint, "accept the new state") + ". This finding clears at the host's next login.",
+	}
 	if advice.HasOptions {
 		lines = append(lines, "The changed options are in the output of: "+termsafe.Command("omen", "host", h.Name))
 	} else if len(advice.Settings) > 0 {

@@ -40,7 +40,8 @@ func (c *checker) checkHost(h *host) {
 			level = Problem
 		}
 		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.formatAge(h.Enrolled)).
-			withHint(`If omen-agent is already set up, run "omen-agent renew" on the host instead.`).withCommand(applyCommand)
+			withHint(`If omen-agent is already set up, run "omen-agent renew" on the host instead.` +
+				"\nIf its TPM was replaced: " + termsafe.Command("omen", "replace-tpm", h.Name, "TPM_ID")).withCommand(applyCommand)
 		return
 	}
 	c.checkDocument(h)
@@ -64,7 +65,7 @@ func (h *host) enableHint() string {
 	case h.Keylime != nil && h.Keylime.State == keylimestate.Failing:
 		return "Repair and reboot the host first. To let it log in again, enable it."
 	case h.StateChange != nil && h.StateChange.Reason != "":
-		return "Repair the host first, or it will be quarantined again. To let it log in again, enable it."
+		return "Repair the host first, and check that Keylime attests it, or it will be quarantined again. To let it log in again, enable it."
 	}
 	return "To let it log in again, enable it."
 }
