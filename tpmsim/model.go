@@ -18,7 +18,7 @@ const HierarchyAuth = "a password"
 // StartModel is like [Start], but starts a TPM that has the limits of a real model, and returns its
 // device name. The TPM has three object slots, which is the minimum among the models. Commands are
 // not delayed; instead, observe is called with the time that each command would take on the real
-// TPM.
+// TPM. A command that the model lacks fails with the code 0xB0143, as it does on /dev/tpmrm0.
 func StartModel(t testing.TB, model Model, observe func(time.Duration)) (device string) {
 	t.Helper()
 	sim := Start(t)
@@ -73,6 +73,9 @@ var optionalCommands = map[tpm2.TPMCC]string{
 	tpm2.TPMCCGetTime: "GetTime", 0x155: "HMAC", tpm2.TPMCCNVCertify: "NV_Certify",
 }
 
+// resourceManagerLayer marks a response code that comes from the kernel (TSS2_RESMGR_TPM_RC_LAYER).
+const resourceManagerLayer = 11 << 16
+
 // errorCodeFor returns the response code with which the model would reject command, or 0 if the
 // model accepts it.
 func (m Model) errorCodeFor(command []byte) uint32 {
@@ -82,7 +85,8 @@ func (m Model) errorCodeFor(command []byte) uint32 {
 	tooLong := m.MaxCommand != 0 && len(command) > m.MaxCommand && code != tpm2.TPMCCContextLoad
 	switch {
 	case slices.Contains(m.Lacks, optionalCommands[code]):
-		return uint32(tpm2.TPMRCCommandCode)
+		// The kernel knows the TPM's list of commands, and responds in the TPM's place.
+		return resourceManagerLayer | uint32(tpm2.TPMRCCommandCode)
 	case tooLong:
 		return uint32(tpm2.TPMRCCommandSize)
 	case code == tpm2.TPMCCNVRead && m.MaxNVRead != 0 && int(binary.BigEndian.Uint16(command[len(command)-4:])) > m.MaxNVRead:

@@ -186,7 +186,21 @@ func (c *commandConn) roundTrip(command []byte) ([]byte, error) {
 	if _, err := io.ReadFull(c.reader, response[headerSize:]); err != nil {
 		return nil, fmt.Errorf("%w: read response: %w", ErrNoResponse, err)
 	}
+	stripResourceManagerLayer(response)
 	return response, nil
+}
+
+// stripResourceManagerLayer replaces an error code from the kernel's resource manager with the code
+// that the TPM would send, so that callers need to know only the TPM's codes. When /dev/tpmrm0
+// responds in the TPM's place, it puts its layer number above the code (TSS2_RESMGR_TPM_RC_LAYER).
+// For example, TPM_RC_COMMAND_CODE (0x143) arrives as 0xB0143. An error never becomes a success.
+func stripResourceManagerLayer(response []byte) {
+	const resourceManagerLayer = 11
+	layer := response[6:8]
+	code := response[8:headerSize]
+	if binary.BigEndian.Uint16(layer) == resourceManagerLayer && binary.BigEndian.Uint16(code) != 0 {
+		clear(layer)
+	}
 }
 
 // A contextTransport adapts a commandConn to go-tpm's transport interface for the duration of one

@@ -17,8 +17,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-tpm/tpm2"
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"
@@ -400,4 +402,27 @@ func openRawPTY(t *testing.T) (*os.File, string) {
 		t.Fatal(err)
 	}
 	return master, fmt.Sprintf("/dev/pts/%d", number)
+}
+
+func TestResourceManagerCodesMatchTPMCodes(t *testing.T) {
+	for name, tc := range map[string]struct {
+		code uint32
+		want tpm2.TPMRC
+	}{
+		"from the TPM":            {0x143, tpm2.TPMRCCommandCode},
+		"from the kernel":         {0xB0143, tpm2.TPMRCCommandCode},
+		"warning":                 {0xB0902, tpm2.TPMRCObjectMemory},
+		"request to retry":        {0xB0922, tpm2.TPMRCFailure}, // the second response
+		"different layer":         {0xC0143, 0xC0143},
+		"layer without any error": {0xB0000, 0xB0000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			script := responseScript{{tpmsim.Refusal(tc.code)}, {tpmsim.Refusal(uint32(tpm2.TPMRCFailure))}}
+			conn := must.Get(tpm.Open(t.Context(), tpm.Config{Device: serveScript(t, script, nil)}))(t)
+			defer conn.Close()
+			if _, err := conn.ReadPCRs(t.Context(), tpm2.TPMAlgSHA256, []int{7}); !errors.Is(err, tc.want) {
+				t.Errorf("the error is %v, want %v", err, tc.want)
+			}
+		})
+	}
 }

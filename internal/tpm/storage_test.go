@@ -149,7 +149,7 @@ func TestCreateKeyFallsBackWithoutCreateLoaded(t *testing.T) {
 	sim := tpmsim.Start(t)
 	device := sim.Interpose(t, func(command []byte) []byte {
 		if tpm.CommandName(command) == "CreateLoaded" {
-			return tpmsim.Refusal(uint32(tpm2.TPMRCCommandCode))
+			return tpmsim.Refusal(0xB0143) // TPM_RC_COMMAND_CODE, as /dev/tpmrm0 sends it
 		}
 		return nil
 	})
