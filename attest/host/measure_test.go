@@ -230,6 +230,30 @@ func TestQuoteIsRetriedIfPCRChanges(t *testing.T) {
 	}
 }
 
+// On a slow TPM, IMA can extend PCR 10 between any two commands. The ten PCRs of a signed boot
+// policy need two reads.
+func TestLoginSucceedsWhileIMAExtendsPCR10(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
+	h := newTestHost(t, tpmsim.Start(t))
+	h.config.Device = h.sim.Interpose(t, func([]byte) []byte {
+		if err := h.sim.Extend(10, tpm2.TPMAlgSHA256, make([]byte, 32)); err != nil {
+			t.Error(err)
+		}
+		return nil
+	})
+	s := newFakeServer(attest.KindKnown)
+	s.selection.PCRs = []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 12}
+	proof, err := h.loginWithClaim(t, s, host.Claim{Measurements: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.verifyQuote(t, h.sim, proof)
+	checkMeasurements(t, h, s, proof)
+	if counts := h.commands.Counts(); counts["PCR_Read"] != 2 || counts["Quote"] != 1 {
+		t.Errorf("sent %v", counts)
+	}
+}
+
 // TestTicketIsFetchedJustBeforeQuote checks that Login fetches the ticket after every other step
 // that can fail, except the quote. It also checks that the login contains the ticket, and that the
 // quote is bound to it.

@@ -19,23 +19,14 @@ type NoBankError struct{ Bank string }
 // Error returns a message that includes the bank's name.
 func (e *NoBankError) Error() string { return "the TPM does not have this PCR bank: " + e.Bank }
 
-// ReadPCRs returns the values of the given PCRs (0 to 23) in one bank, keyed by index.
+// ReadPCRs returns the values of the given PCRs (0 to 23) in one bank, keyed by index. It returns a
+// *[NoBankError] if the bank is not active.
+//
 // TPM2_PCR_Read returns at most eight values and may return fewer, so several commands may be
-// needed. ReadPCRs starts over if the TPM's update counter changes between them, so the result is a
-// consistent snapshot. It returns a *[NoBankError] if the bank is not active.
+// needed. ReadPCRs ignores the TPM's update counter, because that also counts IMA's extensions of
+// PCR 10. A caller that needs a consistent snapshot must compare the values with a quote.
 func (t *TPM) ReadPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map[int][]byte, error) {
-	for range 5 {
-		values, err := t.readPCRs(ctx, bank, pcrs)
-		if !errors.Is(err, ErrPCRChanged) {
-			return values, err
-		}
-	}
-	return nil, ErrPCRChanged
-}
-
-func (t *TPM) readPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map[int][]byte, error) {
 	values := make(map[int][]byte, len(pcrs))
-	var updateCounter uint32
 	for remaining := missingPCRs(pcrs, values); len(remaining) != 0; remaining = missingPCRs(pcrs, values) {
 		response, err := tpm2.PCRRead{PCRSelectionIn: pcrSelection(bank, remaining)}.Execute(t.transport(ctx))
 		if errors.Is(err, tpm2.TPMRCHash) { // the TPM does not support the bank's algorithm
@@ -44,10 +35,6 @@ func (t *TPM) readPCRs(ctx context.Context, bank tpm2.TPMAlgID, pcrs []int) (map
 		if err != nil {
 			return nil, fmt.Errorf("read PCRs: %w", err)
 		}
-		if len(values) != 0 && response.PCRUpdateCounter != updateCounter {
-			return nil, ErrPCRChanged
-		}
-		updateCounter = response.PCRUpdateCounter
 		if err := collectPCRValues(values, bank, response); err != nil {
 			return nil, fmt.Errorf("read PCRs: %w", err)
 		}
