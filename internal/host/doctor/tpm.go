@@ -78,8 +78,9 @@ func tpmChecks() []Check {
 		},
 		{
 			Name: "tpm-lockout", Area: AreaTPM, dependsOn: needs, run: checkLockout,
-			Description: "The TPM's dictionary-attack counter shows no wrong passwords. A lockout does not affect the keys of omen-agent.",
-			Hint:        `find the program that sends a wrong PIN or password, such as systemd-cryptenroll or tpm2-tools. Then wait for the counter to drop, or run "tpm2_dictionarylockout --clear-lockout"`,
+			Description: "The TPM's dictionary-attack counter shows no wrong passwords or power cuts. A lockout stops Keylime's attestation, but does not affect the keys of omen-agent.",
+			Hint: `power cuts count as failed attempts, and a lockout stops Keylime's attestation. If there was no power cut, find the program that sends a wrong PIN or password. ` +
+				`Wait for the counter to drop. If the TPM has no lockout password, you can instead run "tpm2_dictionarylockout --clear-lockout"`,
 		},
 		{
 			Name: "tpm-authorisation", Area: AreaTPM, dependsOn: needs, run: checkHierarchyAuth,
