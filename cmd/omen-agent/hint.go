@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/tpm"
 )
 
 // serverHint returns the hint for a failed request to OpenBao.
@@ -106,8 +107,11 @@ func tpmHint(err error) string {
 	case errors.Is(err, host.ErrEKMismatch):
 		return "the EK certificate is for another TPM. Correct ek_certificate in [tpm], or ask the vendor for this TPM's certificate. To show its key," +
 			" set ek_certificate = \"none\" and run \"omen-agent identity\""
+	case errors.Is(err, tpm.ErrUnsealInterrupted):
+		return "the TPM cannot unseal while any PCR is being extended, and IMA extends PCR 10 for every new program. " +
+			"Nothing is lost. Try again when the boot or the update has finished"
 	case errors.Is(err, host.ErrPCRChanged):
-		return "a program keeps changing PCRs that the role requires. Use other PCRs in the role"
+		return "a PCR that OpenBao requests changed during the login; try again. If this happens again, check whether pcrs in the role lists PCR 10, which IMA keeps extending"
 	case errors.Is(err, host.ErrEventLog):
 		return "mount securityfs. If this firmware provides no event log, set event_log = \"none\" in [tpm]"
 	default:

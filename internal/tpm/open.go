@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,9 @@ type Config struct {
 	// LockWait limits the wait for another Omen process that holds the socket. Zero means
 	// DefaultLockWait. Device nodes are not locked, because the kernel arbitrates access to them.
 	LockWait time.Duration
+	// PCRWait limits how long unsealing is retried while PCRs are being extended. All secrets that
+	// are unsealed over the connection share this time. Zero means DefaultPCRWait.
+	PCRWait time.Duration
 	// Observe, if set, is called with the name of each command just before it is sent.
 	Observe func(command string)
 }
@@ -44,6 +48,10 @@ const (
 	DefaultTimeout  = 5 * time.Minute
 	DefaultLockWait = 5 * time.Second
 )
+
+// DefaultPCRWait is the default for Config.PCRWait. At boot, keys and secrets use one connection
+// each, and both waits together must fit in the 90 seconds that services wait for omen-agent.
+const DefaultPCRWait = 30 * time.Second
 
 // Errors that callers need to tell apart in order to show the right hint to the operator.
 var (
@@ -67,6 +75,8 @@ type TPM struct {
 	conn         *commandConn
 	config       Config
 	primaryCache atomic.Pointer[cachedPrimary]
+	// pcrDeadline returns the end of Config.PCRWait. The first call starts the wait.
+	pcrDeadline func() time.Time
 }
 
 // Open connects to the TPM. It sends no command, except to flush handles that a killed Omen process
@@ -82,6 +92,9 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 	if config.LockWait == 0 {
 		config.LockWait = DefaultLockWait
 	}
+	if config.PCRWait == 0 {
+		config.PCRWait = DefaultPCRWait
+	}
 	if err := CheckDevice(config.Device); err != nil {
 		return nil, err
 	}
@@ -90,6 +103,7 @@ func Open(ctx context.Context, config Config) (*TPM, error) {
 		return nil, fmt.Errorf("open TPM %s: %w", config.Device, classifyOpenError(err))
 	}
 	t := &TPM{config: config}
+	t.pcrDeadline = sync.OnceValue(func() time.Time { return time.Now().Add(config.PCRWait) })
 	tracker, orphans := openHandleTracker(config.Device)
 	t.conn = newCommandConn(connection, config.Timeout, config.Observe, tracker)
 	if err := t.flushOrphans(ctx, orphans); err != nil {

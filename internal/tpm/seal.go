@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/google/go-tpm/tpm2"
 )
@@ -22,6 +23,10 @@ const MaxPolicyStates = 8
 
 // ErrPCRMismatch means that the current PCR values match none of the states to which a secret is sealed.
 var ErrPCRMismatch = errors.New("the secret is sealed to a different boot state")
+
+// ErrUnsealInterrupted means that a PCR was extended during every attempt to unseal a secret. That
+// PCR need not be in the secret's policy. The error matches [ErrPCRChanged].
+var ErrUnsealInterrupted = fmt.Errorf("every attempt was interrupted: %w", ErrPCRChanged)
 
 // A SealPolicy lists the PCR states in which a secret can be unsealed. The zero value allows any
 // state.
@@ -209,9 +214,14 @@ func (s *Storage) loadAndUnseal(ctx context.Context, blob Blob, policy SealPolic
 	return secret, nil
 }
 
-// unsealWithRetry satisfies the policy and runs TPM2_Unseal, making up to five attempts. The TPM
-// rejects the session if a PCR is extended between these two steps, even a PCR outside the policy.
-// A running system extends some PCRs constantly.
+// minUnsealAttempts is the number of attempts that a secret gets even after Config.PCRWait has
+// elapsed. A single command can take longer than that if the kernel queues it behind a slow one.
+const minUnsealAttempts = 5
+
+// unsealWithRetry satisfies the policy and runs TPM2_Unseal. The TPM rejects the session if a PCR is
+// extended between these two steps, even a PCR outside the policy. IMA extends PCR 10 for every new
+// program, so during a boot a slow TPM can reject every attempt for many seconds. unsealWithRetry
+// therefore retries for Config.PCRWait, with pauses that leave the TPM to IMA.
 //
 // It also retries a mismatch in a session that was used before, because wolfTPM does not reset a
 // policy session after use. The failure has flushed that session.
@@ -220,7 +230,8 @@ func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, polic
 	if len(policy.States) == 0 {
 		kind = unsealSession
 	}
-	for range 5 {
+	backoff := 5 * time.Millisecond
+	for attempt := 1; ; attempt++ {
 		isReused := s.batch != nil && s.batch.session != nil && s.batch.kind == kind
 		err = s.withSession(ctx, parent, kind, func(session tpm2.Session) (err error) {
 			if err := s.satisfyPolicy(ctx, session, policy); err != nil {
@@ -229,12 +240,23 @@ func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, polic
 			secret, err = s.unseal(ctx, object, session)
 			return err
 		})
-		mayBeStale := isReused && errors.Is(err, ErrPCRMismatch)
-		if !errors.Is(err, ErrPCRChanged) && !mayBeStale {
-			break
+		if isReused && errors.Is(err, ErrPCRMismatch) {
+			continue
 		}
+		if !errors.Is(err, tpm2.TPMRCPCRChanged) {
+			return secret, err
+		}
+		deadline := s.tpm.pcrDeadline()
+		if attempt >= minUnsealAttempts && time.Now().After(deadline) {
+			return nil, fmt.Errorf("%w: %w", ErrUnsealInterrupted, err)
+		}
+		select {
+		case <-time.After(backoff):
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%w: %w", ErrUnsealInterrupted, ctx.Err())
+		}
+		backoff = min(2*backoff, time.Second/4)
 	}
-	return secret, err
 }
 
 func (s *Storage) satisfyPolicy(ctx context.Context, session tpm2.Session, policy SealPolicy) error {
@@ -265,8 +287,6 @@ func (s *Storage) unseal(ctx context.Context, object Key, session tpm2.Session) 
 	switch {
 	case errors.Is(err, tpm2.TPMRCPolicyFail):
 		return nil, fmt.Errorf("%w: %w", ErrPCRMismatch, err)
-	case errors.Is(err, tpm2.TPMRCPCRChanged):
-		return nil, fmt.Errorf("%w: %w", ErrPCRChanged, err)
 	case err != nil:
 		return nil, wrapStorageError(err)
 	}

@@ -4,10 +4,13 @@ package tpm_test
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/google/go-tpm/tpm2"
 
@@ -172,7 +175,7 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 		times int
 		want  error
 	}{
-		"another": {10, 3, nil}, "another, all the time": {10, 100, tpm.ErrPCRChanged}, "the policy's": {7, 1, tpm.ErrPCRMismatch},
+		"another": {10, 6, nil}, "the policy's": {7, 1, tpm.ErrPCRMismatch},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sim := tpmsim.Start(t)
@@ -198,6 +201,80 @@ func TestUnsealRetriesIfPCRChanges(t *testing.T) {
 				t.Errorf("%d bytes, %v", len(got), err)
 			}
 		})
+	}
+}
+
+// openStorageUnderIMA returns a Storage in a batch, and a secret that is sealed to PCR 7. Before
+// every TPM2_Unseal, PCR 10 is extended and onUnseal is called.
+func openStorageUnderIMA(t *testing.T, wait time.Duration, onUnseal func()) (*tpm.Storage, tpm.Blob, tpm.SealPolicy) {
+	t.Helper()
+	testenv.Require(t, testenv.Swtpm())
+	sim := tpmsim.Start(t)
+	blob, policy, _ := sealToPCR7(t, sim)
+	device := sim.Interpose(t, func(command []byte) []byte {
+		if tpm.CommandName(command) == "Unseal" {
+			onUnseal()
+			if err := sim.Extend(10, tpm2.TPMAlgSHA256, eventDigest); err != nil {
+				t.Error(err)
+			}
+		}
+		return nil
+	})
+	conn, _ := openTPM(t, sim, func(c *tpm.Config) {
+		c.Device = device
+		c.PCRWait = wait
+	})
+	storage := openStorage(t, conn, nil)
+	storage.BeginBatch()
+	return storage, blob, policy
+}
+
+// The first secret uses up the wait. The second gets only the minimum number of attempts, as does a
+// TPM so slow that one attempt outlasts the wait.
+func TestUnsealSharesOneWaitAmongSecrets(t *testing.T) {
+	const wait = 400 * time.Millisecond
+	var attempts atomic.Int32
+	storage, blob, policy := openStorageUnderIMA(t, wait, func() { attempts.Add(1) })
+	for secret := range 2 {
+		attempts.Store(0)
+		start := time.Now()
+		if _, err := storage.Unseal(t.Context(), blob, policy); !errors.Is(err, tpm.ErrUnsealInterrupted) || !errors.Is(err, tpm.ErrPCRChanged) {
+			t.Errorf("the error is %v", err)
+		}
+		if elapsed := time.Since(start); secret == 0 && elapsed < wait {
+			t.Errorf("gave up after %s", elapsed)
+		}
+	}
+	if got := attempts.Load(); got != 5 {
+		t.Errorf("%d attempts for the second secret", got)
+	}
+}
+
+func TestUnsealStopsRetryingWhenCanceled(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	storage, blob, policy := openStorageUnderIMA(t, time.Hour, cancel)
+	if _, err := storage.Unseal(ctx, blob, policy); !errors.Is(err, context.Canceled) {
+		t.Errorf("the error is %v", err)
+	}
+}
+
+// A TPM that does not reset a used policy session already notices an extension in TPM2_PolicyPCR.
+func TestUnsealRetriesIfPolicyPCRReportsChange(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
+	sim := tpmsim.Start(t)
+	blob, policy, _ := sealToPCR7(t, sim)
+	refused := false
+	device := sim.Interpose(t, func(command []byte) []byte {
+		if tpm.CommandName(command) != "PolicyPCR" || refused {
+			return nil
+		}
+		refused = true
+		return tpmsim.Refusal(uint32(tpm2.TPMRCPCRChanged))
+	})
+	conn, _ := openTPM(t, sim, func(c *tpm.Config) { c.Device = device })
+	if got, err := openStorage(t, conn, nil).Unseal(t.Context(), blob, policy); err != nil || !bytes.Equal(got, testSecret) {
+		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }
 
