@@ -38,7 +38,7 @@ func (c *awaitRegistrarCommand) Run(inv *invocation) error {
 	ctx, cancel := context.WithTimeout(inv.ctx, c.Timeout)
 	defer cancel()
 	if err := waitForServer(ctx, registrar); err != nil {
-		return errhint.Errorf("check that the registrar is running, and that registrar_ip in Keylime's agent.conf is correct. systemd keeps trying to start the Keylime agent",
+		return errhint.Errorf("check that the registrar is running, that no firewall blocks its port, and that registrar_ip in Keylime's agent.conf is correct. systemd keeps trying to start the Keylime agent",
 			"the registrar of Keylime's push agent does not answer: %w", err)
 	}
 	return nil
