@@ -69,6 +69,13 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 
 // checkChecksum adds a finding if OpenBao will refuse to start the plugin binary on this machine.
 func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
+	if mount.Version == openbao.LatestVersion {
+		if mount.RunningVersion == "" {
+			a.note(pluginbinary.ChecksumUnknownNote(errors.New("the mount has plugin_version=latest, and no version is running")))
+			return
+		}
+		mount.Version = mount.RunningVersion
+	}
 	bao := a.bao.Child()
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
 	if err := bao.Err(); openbao.IsBinaryMissing(err) {

@@ -13,6 +13,10 @@ import (
 // namespace.
 const CatalogPath = "sys/plugins/catalog/auth/"
 
+// LatestVersion is the plugin_version with which a mount loads the newest registered version, since
+// OpenBao 2.7. The catalog does not accept it as a version.
+const LatestVersion = "latest"
+
 // CatalogEntry is one registered version of an auth plugin.
 type CatalogEntry struct {
 	Name, Version, SHA256 string

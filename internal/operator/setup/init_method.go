@@ -72,9 +72,10 @@ func (i *initializer) planAuthMethod() {
 // plans to repair the current version instead. That means registering the checksum of a changed
 // binary, and starting the plugin on the nodes where it is not running.
 func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
-	entry := i.catalogEntry(i.pluginName, mount.Version)
+	version := i.mountedVersion(mount)
+	entry := i.catalogEntry(i.pluginName, version)
 	changed := i.findChangedBinary(entry)
-	current := cmp.Or(mount.RunningVersion, mount.Version)
+	current := cmp.Or(mount.RunningVersion, version)
 	if entry == nil {
 		// If the plugin is neither running nor registered, any version may replace it.
 		current = mount.RunningVersion
@@ -103,8 +104,19 @@ func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 		if entry != nil && !entry.Declarative && len(missing) < len(i.server.Nodes) {
 			i.planTestEntry(*entry)
 		}
-		i.planReload("load the plugin on "+missing.String(), plugin{Version: mount.Version})
+		i.planReload("load the plugin on "+missing.String(), plugin{Version: version})
 	}
+}
+
+// mountedVersion returns the version under which the catalog lists the plugin of mount.
+func (i *initializer) mountedVersion(mount openbao.Mount) string {
+	if mount.Version != openbao.LatestVersion {
+		return mount.Version
+	}
+	if mount.RunningVersion != "" {
+		return mount.RunningVersion
+	}
+	return i.registeredPlugin().Version
 }
 
 // planUpgrade adds the steps that switch the mount to a registered plugin version.
@@ -112,7 +124,11 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	i.checkAllMembersRespond()
 	i.planTestMount(p)
 	from := cmp.Or(mount.RunningVersion, mount.Version, "an unversioned plugin")
-	tune := openbao.Write("sys/"+i.Bao.AuthPath+"/tune", openbao.Fields{"plugin_version": p.Version})
+	version := p.Version
+	if mount.Version == openbao.LatestVersion {
+		version = mount.Version // keep the operator's setting, which selects p at the reload
+	}
+	tune := openbao.Write("sys/"+i.Bao.AuthPath+"/tune", openbao.Fields{"plugin_version": version})
 	step := i.Add("upgrade the plugin of "+i.Bao.AuthPath+" from "+from+" to "+p.Version, tune, i.reloadChange())
 	step.Action = func(*openbao.Client) error {
 		return notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)

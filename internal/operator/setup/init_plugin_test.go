@@ -90,6 +90,20 @@ func TestInitUpgradesPluginSafely(t *testing.T) {
 	}.run(t, installNewerPlugin)
 }
 
+func TestInitAcceptsLatestAsPluginVersion(t *testing.T) {
+	initCases{
+		"complete setup": {nil, noSteps, ""},
+		"newer binary":   {installNewerPlugin, "from v0.2.0 to v0.3.0", upgrades},
+		"changed binary": {replaceBinary, "register the plugin v0.2.0 again", ""},
+		"plugin is not running": {func(f *initFixture) {
+			f.auth["tpm/"] = openbao.Mount{Type: "tpm", Version: "latest"}
+			unloadPlugin(f)
+		}, reloads, "upgrade"},
+	}.run(t, func(f *initFixture) {
+		f.auth["tpm/"] = openbao.Mount{Type: "tpm", Version: "latest", RunningVersion: "v0.2.0"}
+	})
+}
+
 func TestInitRepairsChecksumSafely(t *testing.T) {
 	initCases{
 		"changed binary":   {nil, reloads, ""},

@@ -94,6 +94,9 @@ func (s *Stub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if compute, ok := response.(func() any); ok {
 		response = compute()
 	}
+	if r.URL.Query().Get("version") == "latest" { // OpenBao accepts this for a mount, but not in the catalog
+		response = Failure{Status: http.StatusBadRequest, Message: "not a valid semantic version"}
+	}
 	switch response := response.(type) {
 	case nil:
 		if r.Method == http.MethodGet {
