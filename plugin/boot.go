@@ -153,8 +153,12 @@ func (a *admission) acceptBoot(policy *bootpolicy.Policy, p proof, r *verdictRec
 	}
 	for _, check := range r.Verdict.WouldRefuse {
 		v.WouldRefuse = append(v.WouldRefuse, string(check))
-		if a.role.mode(check) == bootpolicy.Enforce {
+		switch {
+		case a.role.mode(check) != bootpolicy.Enforce:
+		case slices.Contains(policy.Exemptions, check):
 			v.Exemptions = append(v.Exemptions, check)
+		default:
+			v.Undecided = append(v.Undecided, check)
 		}
 	}
 	if policy.Needs().Log && !r.State.Log || r.Signed != nil && r.Signed.Unreadable {

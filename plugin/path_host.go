@@ -189,7 +189,7 @@ func (p *pinRecord) describeBoot(roles []string) map[string]any {
 		boot = max(boot, verdict.Boot)
 		wouldRefuse = append(wouldRefuse, verdict.WouldRefuse...)
 		hasSigners = hasSigners || verdict.HasSigners
-		for _, check := range verdict.Exemptions {
+		for _, check := range slices.Concat(verdict.Exemptions, verdict.Undecided) {
 			exemptions = append(exemptions, string(check))
 		}
 	}

@@ -179,4 +179,11 @@ func TestBaselineWithoutSignersOnlyReportsNewSigner(t *testing.T) {
 	f.bootGuest("new-signer")
 	f.mustLogin(bootAccepted, true)
 	f.wantExemptions(string(bootpolicy.SecureBootKeys))
+
+	// The old entry excuses no other failure, and nothing once it has signers.
+	f.bootGuest("shim-validation-off")
+	f.wantLoginRejected(attest.RuleBootPolicy)
+	rewriteRecord(f, baselinePrefix+"fleet", func(b *baseline) { b.Entries[0].State.Signers = map[string]string{"other": ""} })
+	f.bootGuest("new-signer")
+	f.wantLoginRejected(attest.RuleBootPolicy)
 }

@@ -68,8 +68,11 @@ type acceptedVerdict struct {
 	WouldRefuse []string `json:"would_refuse,omitempty"`
 
 	Rules int `json:"rules,omitempty"` // see bootRulesVersion
-	// Exemptions lists the enforced checks that failed without refusing the host.
+	// Exemptions lists the enforced checks that failed, and from which the host was already exempt.
 	Exemptions []bootpolicy.Check `json:"exemptions,omitempty"`
+	// Undecided lists the enforced checks that failed without a refusal because a baseline records no
+	// signers. They are reported like Exemptions, but have no effect on a later login.
+	Undecided []bootpolicy.Check `json:"undecided,omitempty"`
 	// HasSigners is true if Secure Boot is in effect, and the event log names its signers.
 	HasSigners bool `json:"has_signers,omitempty"`
 	// UnusableLog is the quoted hash of a missing or invalid event log. A login with another log gets a
