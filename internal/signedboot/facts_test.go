@@ -64,13 +64,14 @@ func wantViolation(t *testing.T, p *Policy, f *Facts, want string) {
 
 func TestEditedLogsStayRefused(t *testing.T) {
 	policy := policyFor(t, observe(t, bootlogs.Read(t, bootlogs.First)))
+	hideOptions := strings.NewReplacer(" rw init=/bin/bash", "", " nosmt", "")
 	edits := map[string]func(*eventlog.Event){
 		"type":      func(e *eventlog.Event) { e.Type = 4 },
 		"dropped":   func(e *eventlog.Event) { e.Type = 3 },
 		"empty":     func(e *eventlog.Event) { e.Data = nil },
 		"cut":       func(e *eventlog.Event) { e.Data = e.Data[:len(e.Data)/2] },
 		"label":     func(e *eventlog.Event) { e.Data = grubLabel.ReplaceAll(e.Data, []byte("module_cmdline: ")) },
-		"text":      func(e *eventlog.Event) { e.Data = bytes.ReplaceAll(e.Data, []byte(" rw init=/bin/bash"), nil) },
+		"text":      func(e *eventlog.Event) { e.Data = []byte(hideOptions.Replace(string(e.Data))) },
 		"other PCR": func(e *eventlog.Event) { e.PCR = 9 },
 	}
 	genuine := bootlogs.Events(t, bootlogs.First)

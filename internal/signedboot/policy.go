@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -131,13 +132,14 @@ func (p *Policy) Evaluate(f *Facts) (violations []Violation) {
 // compareWithNearest describes how options differ from the most similar accepted command line.
 func compareWithNearest(options []string, accepted [][]string) Violation {
 	added := options
-	var removed []string
+	var removed, nearest []string
 	for i, other := range accepted {
 		extra := without(options, other)
 		missing := without(other, options)
 		if i == 0 || len(extra)+len(missing) <= len(added)+len(removed) {
 			added = extra
 			removed = missing
+			nearest = other
 		}
 	}
 	var changes []string
@@ -147,19 +149,27 @@ func compareWithNearest(options []string, accepted [][]string) Violation {
 	if len(removed) > 0 {
 		changes = append(changes, fmt.Sprintf("removed %+q", strings.Join(removed, " ")))
 	}
-	if len(changes) == 0 { // the order matters, because the last value of an option usually wins
+	// The order matters, because the last value of an option usually wins, and quotes can swallow an option.
+	if !slices.Equal(without(options, added), without(nearest, removed)) {
 		changes = append(changes, fmt.Sprintf("reordered or repeated options in %+q", strings.Join(options, " ")))
+	}
+	if len(changes) == 0 {
+		changes = append(changes, "no accepted boot has measured one")
 	}
 	return Violation{CheckOptions, "kernel command line: " + strings.Join(changes, ", "), Settings{Options: slices.Concat(added, removed)}}
 }
 
+// unsafeToSuggest matches the options that a host must not get into fleet.toml: wildcards, and the
+// options that replace the first program. The kernel ignores a quote before an option's name.
+var unsafeToSuggest = regexp.MustCompile(`\*|^"?(?:init|rdinit|initrd)=`)
+
 // SettingsToAccept returns the lines for fleet.toml with which the policy would accept a boot. It
-// returns nil if no setting is needed, or if no setting can accept the boot.
+// returns nil if no setting is needed, or if no safe setting can accept the boot.
 func (p *Policy) SettingsToAccept(f *Facts) (lines []string) {
 	relaxed := *p
 	for _, v := range p.Evaluate(f) {
-		if strings.Contains(strings.Join(v.remedy.Options, " "), "*") {
-			return nil // a host must not get a wildcard into fleet.toml
+		if slices.ContainsFunc(v.remedy.Options, unsafeToSuggest.MatchString) {
+			return nil
 		}
 		relaxed.Signers = append(without(relaxed.Signers, v.remedy.Signers), v.remedy.Signers...)
 		relaxed.Options = append(without(relaxed.Options, v.remedy.Options), v.remedy.Options...)

@@ -82,7 +82,7 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 	for name, reason := range bootlogs.Unwanted() {
 		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
 		runOmen(t, "", "host", "web").expect(0, regexp.QuoteMeta(reason))
-		if name == "rescue-shell" {
+		if strings.HasPrefix(reason, "kernel command line:") {
 			reason = "the kernel command line or the boot loader's steps have changed"
 		}
 		b.run("status").expect(10, regexp.QuoteMeta(reason))
@@ -96,7 +96,7 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 func TestPrintedSettingAcceptsSignedBoot(t *testing.T) {
 	b := newBootFleet(t, "web")
 	b.enforceSigned()
-	for _, name := range []string{"new-signer", "rescue-shell"} {
+	for _, name := range []string{"new-signer", "new-option"} {
 		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
 		line := regexp.MustCompile(`boot_\w+ = .*`).FindString(runOmen(t, "", "host", "web").stdout)
 		if name == "new-signer" {

@@ -30,6 +30,7 @@ func Routine() []string {
 func Unwanted() map[string]string {
 	return map[string]string{
 		"rescue-shell":                   `kernel command line: added "rw init=/bin/bash"`,
+		"new-option":                     `kernel command line: added "nosmt"`, // an edited copy of rescue-shell
 		"secure-boot-off":                "Secure Boot is off",
 		"shim-validation-off":            "shim does not verify signatures",
 		"shim-validation-off-new-kernel": "shim does not verify signatures",
