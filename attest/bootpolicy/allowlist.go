@@ -69,7 +69,7 @@ func (l *allowList) addEntry(e *Entry, now time.Time) {
 	for _, c := range e.State.Components {
 		l.components.add(c.Digest, e.Expires)
 	}
-	if !e.State.secureBootKnown() {
+	if !e.State.keysKnown() {
 		return
 	}
 	for _, name := range keyVariableNames {

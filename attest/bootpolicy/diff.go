@@ -159,7 +159,7 @@ func describeSecureBootChanges(current, previous *State) (changes []string) {
 		changes = append(changes, fmt.Sprintf("Secure Boot is %s, was %s", current.SecureBoot, previous.SecureBoot))
 	}
 	for _, name := range keyVariableNames {
-		if current.Keys[name] != previous.Keys[name] {
+		if current.keysKnown() && previous.keysKnown() && current.Keys[name] != previous.Keys[name] {
 			changes = append(changes, name+" differs")
 		}
 	}

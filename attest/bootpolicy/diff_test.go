@@ -72,6 +72,8 @@ func TestFindingsDescribePCRChanges(t *testing.T) {
 		}), base, []string{"PCR 2: PciRoot(0x0): digest aaaaaaaaaaaa… is new"}},
 		{"Secure Boot and keys", changePCR(7, func(s *State) { s.SecureBoot = "off"; delete(s.Keys, "PK") }), base,
 			[]string{"PCR 7: moved: Secure Boot is off, was on, PK differs"}},
+		{"keys unknown", changePCR(7, func(s *State) { s.SecureBoot = "unknown"; s.Keys = nil }), base,
+			[]string{"PCR 7: moved: Secure Boot is unknown, was on"}},
 		{"PCR 7, cause unknown", changePCR(7, func(*State) {}), base, []string{"PCR 7: moved"}},
 		{"PCR 0", changePCR(0, func(*State) {}), base, []string{"PCR 0: moved"}},
 		{"entry without log", base, changePCR(4, func(s *State) { s.Log = false }), []string{"PCR 4: moved"}},

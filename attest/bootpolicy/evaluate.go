@@ -90,7 +90,7 @@ func (ev *evaluator) checkPCRValues() (result checkResult) {
 //
 //   - there is no event log
 //   - pcr was not quoted
-//   - pcr is 7 and the Secure Boot state is unknown
+//   - pcr is 7 and its events cannot be interpreted
 func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 	text := ""
 	switch {
@@ -100,7 +100,7 @@ func (ev *evaluator) reportMissingEvidence(result *checkResult, pcr int) bool {
 		text = "no event log"
 	case !ev.state.logCovers(pcr):
 		text = fmt.Sprintf("PCR %d is not quoted: add it to the role's pcrs", pcr)
-	case pcr == 7 && !ev.state.secureBootKnown():
+	case pcr == 7 && !ev.state.keysKnown():
 		text = fmt.Sprintf("PCR 7: Secure Boot state is unknown: %s", ev.state.SecureBootReason)
 	default:
 		return false
@@ -115,6 +115,10 @@ func (ev *evaluator) checkSecureBoot() (result checkResult) {
 	if ev.reportMissingEvidence(&result, 7) {
 		return result
 	}
+	if !ev.state.secureBootKnown() {
+		result.addFinding(Finding{Rule: attest.RuleEventLog, PCR: new(7), Text: "PCR 7: " + ev.state.SecureBootReason})
+		return result
+	}
 	if ev.state.SecureBoot != eventlog.SecureBootOn {
 		result.addFinding(Finding{PCR: new(7), Text: "PCR 7: Secure Boot is " + string(ev.state.SecureBoot)})
 	}
@@ -124,7 +128,7 @@ func (ev *evaluator) checkSecureBoot() (result checkResult) {
 
 // checkSecureBootKeys checks, in order, that:
 //
-//   - the event log proves the Secure Boot state
+//   - the event log proves the Secure Boot keys
 //   - the baselines list at least one key variable
 //   - each listed variable has an accepted digest
 //   - each signer is known

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/util/pcr7"
 )
 
 // singleCheckPolicy returns a policy in which check has the given mode and all other checks are
@@ -275,5 +276,16 @@ func TestFindingsAreBounded(t *testing.T) {
 	v := singleCheckPolicy(BootComponents, Enforce).Evaluate(s, testTime)
 	if n := len(v.Findings); n != maxFindings+1 || v.Findings[n-1].Text != "and 49 more" || v.Findings[n-1].Mode != Enforce {
 		t.Errorf("%+v", v)
+	}
+}
+
+func TestKeysAreCheckedWithoutSecureBootVariable(t *testing.T) {
+	state := observeWithLog(t, rhel8, attest.Selection{Bank: "sha256", PCRs: []int{7}})
+	state.SecureBoot = "unknown"
+	state.SecureBootReason = pcr7.NotLogged
+	for check, want := range map[Check]bool{SecureBoot: false, SecureBootKeys: true} {
+		if v := singleCheckPolicy(check, Enforce, baselineOf(state)).Evaluate(state, testTime); v.Accepted != want {
+			t.Errorf("%s: got %+v", check, v)
+		}
 	}
 }

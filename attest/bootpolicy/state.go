@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/eventlog"
+	"funlab.casa/omen/internal/util/pcr7"
 )
 
 // MaxComponents is the maximum number of components in a State. A machine with more components
@@ -98,6 +99,11 @@ func (s *State) SameValues(other *State) bool {
 // of pcr.
 func (s *State) logCovers(pcr int) bool {
 	return s.Log && eventlog.Explained(pcr) && slices.Contains(s.PCRs, pcr)
+}
+
+// keysKnown reports whether Keys holds every key variable that the firmware has measured.
+func (s *State) keysKnown() bool {
+	return s.secureBootKnown() || s.SecureBootReason == pcr7.NotLogged
 }
 
 // secureBootKnown reports whether Secure Boot is known to be on or off. Any unrecognized value

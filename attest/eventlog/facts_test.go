@@ -144,11 +144,11 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		{"unmodified", func(*testLog) {}, SecureBootOn, "", 4},
 		{"off", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x00") }, SecureBootOff, "", 4},
 		{"empty", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "") }, SecureBootOff, "", 4},
-		{"absent", func(l *testLog) { l.events = append(l.events[:2:2], l.events[3:]...) }, SecureBootOff, "", 4},
+		{"absent", func(l *testLog) { l.events = append(l.events[:2:2], l.events[3:]...) }, SecureBootUnknown, "not logged", 4},
 		{"2", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x02") }, SecureBootUnknown, "neither 0 nor 1", 0},
 		{"two bytes", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot", "\x01\x00") }, SecureBootUnknown, "neither 0 nor 1", 0},
-		{"of another GUID", func(l *testLog) { l.events[2] = variable(imageSecurityDatabaseGUID, "SecureBoot", "\x01") }, SecureBootOff, "", 4},
-		{"name with its zero", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot\x00", "\x01") }, SecureBootOff, "", 4},
+		{"of another GUID", func(l *testLog) { l.events[2] = variable(imageSecurityDatabaseGUID, "SecureBoot", "\x01") }, SecureBootUnknown, "not logged", 4},
+		{"name with its zero", func(l *testLog) { l.events[2] = variable(globalVariableGUID, "SecureBoot\x00", "\x01") }, SecureBootUnknown, "not logged", 4},
 		{"key absent", func(l *testLog) { l.events = append(l.events[:6:6], l.events[7:]...) }, SecureBootOn, "", 3},
 		{"twice, the same", insertAt(5, variable(globalVariableGUID, "SecureBoot", "\x01")), SecureBootOn, "", 4},
 		{"twice, not the same", insertAt(5, variable(globalVariableGUID, "SecureBoot", "\x00")), SecureBootUnknown, "event 6: SecureBoot was already measured", 0},
@@ -160,16 +160,20 @@ func TestSecureBootStateFromPCR7Events(t *testing.T) {
 		{"an authority for another database", insertAuthority("dbx", func(s string) string { return s }), SecureBootUnknown, "dbx was already measured", 0},
 		{"config of another time after the separator", insertAt(8, variable(globalVariableGUID, "SecureBoot", "\x00")), SecureBootOn, "", 4},
 		{"another variable", insertAt(3, variable(globalVariableGUID, "SetupMode", "\x00")), SecureBootOn, "", 4},
-		{"DMA protection disabled", insertAt(3, measuredEvent(7, 0x80000007, dmaDisabledAction)), SecureBootOn, "", 4},
-		{"debugger", insertAt(3, measuredEvent(7, 0x80000007, debugModeAction)), SecureBootUnknown, "event 4: a firmware debugger", 0},
-		{"measured text", insertAt(3, measuredEvent(7, 0x80000007, "hello")), SecureBootUnknown, "event 4: its data is not a UEFI variable", 0},
+		{"DMA protection disabled", insertAt(3, measuredEvent(7, 0x80000007, "DMA Protection Disabled")), SecureBootOn, "", 4},
+		{"debugger", insertAt(3, measuredEvent(7, 0x80000007, "UEFI Debug Mode")), SecureBootUnknown, "event 4: a firmware debugger", 0},
+		{"debugger with a NUL", insertAt(3, measuredEvent(7, 0x80000007, "UEFI Debug Mode\x00")), SecureBootUnknown, "a firmware debugger", 0},
+		{"text with a NUL", insertAt(3, measuredEvent(7, 0x80000007, "DMA Protection Disabled\x00")), SecureBootOn, "", 4},
+		{"other text", insertAt(3, measuredEvent(7, 0x80000007, "\"DMA protection\":\"Enable\";\r\n")), SecureBootOn, "", 4},
+		{"only a NUL", insertAt(3, measuredEvent(7, 0x80000007, "\x00")), SecureBootUnknown, "not a UEFI variable", 0},
+		{"binary data", insertAt(3, measuredEvent(7, 0x80000007, "hello\xff")), SecureBootUnknown, "event 4: its data is not a UEFI variable", 0},
 		{"truncated variable", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")[:36])), SecureBootUnknown, "not a UEFI variable", 0},
 		{"variable with trailing data", insertAt(3, measuredEvent(7, 0x80000001, variableData(globalVariableGUID, "PK", "x")+"y")), SecureBootUnknown, "not a UEFI variable", 0},
 		{"name length lies", insertAt(3, measuredEvent(7, 0x80000001, globalVariableGUID+"\x01\x00\x00\x00\x00\x00\x00\x80\x00\x00\x00\x00\x00\x00\x00\x00aa")), SecureBootUnknown, "not a UEFI variable", 0},
 		{"no separator", func(l *testLog) { l.events = append(l.events[:7:7], withoutPCR7Events(l.events[8:])...) }, SecureBootUnknown, "no separator", 0},
 		{"separator that says error", func(l *testLog) { l.events[7].remeasure([]byte{1, 0, 0, 0}) }, SecureBootUnknown, "event 8: its data is not a UEFI variable", 0},
 		{"separator of ones", func(l *testLog) { l.events[7].remeasure([]byte(separatorOnes)) }, SecureBootOn, "", 4},
-		{"separator first", insertAt(2, measuredEvent(7, 4, separatorZeros)), SecureBootOff, "", 0},
+		{"separator first", insertAt(2, measuredEvent(7, 4, separatorZeros)), SecureBootUnknown, "not logged", 0},
 		{"PCR 7 without events", func(l *testLog) { l.removePCR(7) }, SecureBootUnknown, "no separator", 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -225,7 +229,7 @@ func TestForgedEventsAreNotTrusted(t *testing.T) {
 		"separator relabelled": func(l *testLog) { l.events[7].data = []byte("late") },
 		"action for variable": func(l *testLog) {
 			l.events[2].eventType = 0x80000007
-			l.events[2].data = []byte(dmaDisabledAction)
+			l.events[2].data = []byte("DMA Protection Disabled")
 		},
 	} {
 		boot := rewrite(mutate).SecureBoot()

@@ -6,6 +6,8 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+
+	"funlab.casa/omen/internal/util/pcr7"
 )
 
 // SecureBootState is the state of UEFI Secure Boot, as proven by PCR 7.
@@ -65,14 +67,13 @@ var secureBootVariables = [...]secureBootVariable{
 //
 //   - PCR 7 was quoted.
 //   - The data of each event before the separator hashes to the event's digest.
-//   - That data is a UEFI variable or the action "DMA Protection Disabled". In particular, it does
-//     not announce a firmware debugger.
+//   - That data is a UEFI variable or plain text that does not announce a firmware debugger.
 //   - No Secure Boot variable is measured twice with different contents. An event that repeats
 //     one entry of the measured db does not count, because firmware measures the db entry that
 //     authorized an option ROM.
 //   - PCR 7 has a separator.
-//   - The SecureBoot variable is 0, 1, empty or missing. If it is empty or missing, Secure Boot is
-//     off.
+//   - The SecureBoot variable is 0, 1 or empty. If it is empty, Secure Boot is off. If it is
+//     missing, the result still has the keys.
 func (v *VerifiedLog) SecureBoot() SecureBoot {
 	if !v.Covers(7) {
 		return unknownSecureBoot("PCR 7 is not quoted")
@@ -106,22 +107,16 @@ type secureBootConfig struct {
 	seen    [len(secureBootVariables)]bool
 }
 
-// Action strings that firmware may measure into PCR 7 in addition to variables.
-const (
-	debugModeAction   = "UEFI Debug Mode"         // a firmware debugger could change which code runs
-	dmaDisabledAction = "DMA Protection Disabled" // irrelevant to Secure Boot
-)
-
 // add records the data of one measured event. If the event makes the Secure Boot state unknown, add
 // returns the reason. Otherwise it returns "".
 func (c *secureBootConfig) add(data []byte) (reason string) {
-	switch string(data) {
-	case debugModeAction:
-		return "a firmware debugger is enabled"
-	case dmaDisabledAction:
+	if pcr7.IsHarmlessText(data) {
 		return ""
 	}
 	v, ok := readVariable(data)
+	if !ok && pcr7.AnnouncesDebugger(data) {
+		return "a firmware debugger is enabled"
+	}
 	if !ok {
 		return "its data is not a UEFI variable"
 	}
@@ -149,6 +144,10 @@ func (c *secureBootConfig) result() SecureBoot {
 		r.State = SecureBootOff
 	default:
 		return unknownSecureBoot("SecureBoot is neither 0 nor 1")
+	}
+	if !c.seen[secureBootIndex] { // some firmware omits the variable although Secure Boot is on
+		r.State = SecureBootUnknown
+		r.Reason = pcr7.NotLogged
 	}
 	for i, v := range secureBootVariables {
 		if i != secureBootIndex && c.seen[i] {

@@ -111,6 +111,7 @@ func TestAdditionalMeasurements(t *testing.T) {
 		"menu entry":          {grub("menuentry Rescue { linux /vmlinuz single }"), ""},
 		"systemd-boot":        {measurement(12, "", wide(`initrd=\a initrd=\b `+line)), ""},
 		"Thunderbolt":         {measurement(7, "", "DMA Protection Disabled"), ""},
+		"text in PCR 7":       {measurement(7, "", "Any setting\x00"), ""},
 		"systemd-boot edited": {measurement(12, "", wide(line+" single")), `added "single"`},
 		"option in file name": {grub("linux /vmlinuz\tsingle " + line), "new boot loader step"},
 		"quoted options":      {measurement(8, "kernel_cmdline: ", `/vmlinuz "`+line+`"`), "kernel command line"},
@@ -247,7 +248,7 @@ func TestNumberOfFactsIsLimited(t *testing.T) {
 	for pcr, limit := range map[int]int{signerPCR: maxSigners, grubPCR: maxTexts} {
 		var events []eventlog.Event
 		for i := range limit {
-			events = append(events, measurement(pcr, "", fmt.Sprint("rmmod ", i)))
+			events = append(events, measurement(pcr, "", fmt.Sprint("rmmod \x01", i)))
 		}
 		wantViolation(t, new(Policy), observe(t, bootPlus(t, events...)), fmt.Sprint("more than ", limit))
 	}

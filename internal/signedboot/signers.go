@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest/eventlog"
+	"funlab.casa/omen/internal/util/pcr7"
 )
 
 // Signers maps the IDs of signers to their display names. An ID is "sha256-" followed by the hash of
@@ -87,16 +88,13 @@ func (r *signerReader) read(e event) error {
 		r.pastSeparator = true
 		return nil
 	}
-	// These two actions describe the protection of Thunderbolt ports, and authorize no code.
-	if e.measures([]byte("DMA Protection Disabled")) || e.measures([]byte("Security Level is Downgraded to 0")) {
-		return nil
-	}
 	data, ok := e.hashedPart(e.Data)
 	if !ok {
 		return e.unreadable("does not match its digest")
 	}
 	v := parseVariable(data)
 	switch {
+	case pcr7.IsHarmlessText(data):
 	case v.isFromShim("MokSBState") && !bytes.Equal(v.content, []byte{0}):
 		return ErrValidationOff
 	case v.isFromShim("MokSBState", "SbatLevel", "MokListTrusted"):

@@ -57,7 +57,7 @@ type importRule struct {
 var serviceControlPackages = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
 
 // alwaysAllowedPackages lists the packages that no rule forbids, because they do no I/O.
-var alwaysAllowedPackages = []string{"internal/util/termsafe", "internal/shared/keylimestate"}
+var alwaysAllowedPackages = []string{"internal/util/termsafe", "internal/util/pcr7", "internal/shared/keylimestate"}
 
 var rules = []importRule{
 	{from: "attest", forbidden: []string{"os", "net/http", "crypto/tls", module}, direct: true,
@@ -78,6 +78,8 @@ var rules = []importRule{
 		why: "the agent's components reach it only through their own interfaces"},
 	{from: "internal/util/termsafe", forbidden: []string{"os", "net", module}, direct: true,
 		why: "every package that prints must be able to import it"},
+	{from: "internal/util/pcr7", forbidden: []string{"os", "net", module}, direct: true,
+		why: "every reader of event logs must be able to import it"},
 	{from: "internal/shared/alarm", forbidden: []string{module, "os", "net"}, direct: true,
 		why: "an alarm's level depends only on timestamps"},
 	{from: "internal/operator/fleet", forbidden: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/util/safefs", module + "internal/host/bao"}, direct: true,
