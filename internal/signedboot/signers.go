@@ -31,21 +31,14 @@ func (s Signers) IDs() []string { return slices.Sorted(maps.Keys(s)) }
 // includes the start of the ID.
 func (s Signers) Label(id string) string { return fmt.Sprintf("%+.64q (%.19s)", s[id], id) }
 
-// Microsoft has replaced its CA for third parties with one CA for boot loaders and one for option ROMs.
-const (
-	microsoft2011          = "sha256-48e99b991f57fc52f76149599bff0a58c47154229b9f8d603ac40d3500248507"
-	microsoft2023          = "sha256-f6124e34125bee3fe6d79a574eaa7b91c0e7bd9d929c1a321178efd611dad901"
-	microsoftOptionROM2023 = "sha256-e5be3e64c6e66a281457ecdece0d6d0787577aad2a3a0144262c10c14ba8d8f1"
-)
-
-// Except returns the sorted IDs of the signers that accepted does not cover. Either of Microsoft's
-// CAs for third-party boot loaders covers all three CAs, because an update of shim or of an option ROM
-// may switch between them.
+// Except returns the sorted IDs of the signers that accepted does not cover. A vendor's CA also
+// covers its successors, because an ordinary update may switch to them.
 func (s Signers) Except(accepted []string) []string {
-	if slices.Contains(accepted, microsoft2011) || slices.Contains(accepted, microsoft2023) {
-		accepted = slices.Concat(accepted, []string{microsoft2011, microsoft2023, microsoftOptionROM2023})
+	unknown := without(s.IDs(), accepted)
+	for _, id := range accepted {
+		unknown = without(unknown, successorsOf(id))
 	}
-	return without(s.IDs(), accepted)
+	return unknown
 }
 
 func (s Signers) add(hashed []byte, name string) {

@@ -7,6 +7,7 @@ import (
 	"crypto"
 	"encoding/binary"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -85,4 +86,21 @@ func FuzzParseVariable(f *testing.F) {
 			t.Errorf("%q has the signers %q", data, r.signers)
 		}
 	})
+}
+
+func TestDistributionCACoversOnlyItsSuccessors(t *testing.T) {
+	rhel := observe(t, must.Get(os.ReadFile("../../attest/eventlog/testdata/logs/rhel8-uefi.bin"))(t))
+	all := Signers{redHat1: "", redHat8: "", fedora2012: "", fedora2020: "", alma1: "", alma3: "", oracleKernel1: "", oracle2025: ""}
+	for _, tc := range []struct{ accepted, gained []string }{
+		{rhel.Signers.IDs(), []string{redHat8}},
+		{[]string{fedora2012}, []string{fedora2020}},
+		{[]string{alma2}, []string{alma3}},
+		{[]string{oracleKernel2}, []string{oracle2025}},
+		{[]string{microsoft2011, redHat8, fedora2020, alma3, oracle2025}, nil},
+	} {
+		gained := without(all.IDs(), slices.Concat(tc.accepted, all.Except(tc.accepted)))
+		if !slices.Equal(gained, tc.gained) {
+			t.Errorf("%q also covers %q, want %q", tc.accepted, gained, tc.gained)
+		}
+	}
 }
