@@ -172,7 +172,8 @@ func (p *Policy) SettingsToAccept(f *Facts) (lines []string) {
 			return nil
 		}
 		relaxed.Signers = append(without(relaxed.Signers, v.remedy.Signers), v.remedy.Signers...)
-		relaxed.Options = append(without(relaxed.Options, v.remedy.Options), v.remedy.Options...)
+		options := generalize(v.remedy.Options)
+		relaxed.Options = append(without(relaxed.Options, options), options...)
 	}
 	if relaxed.Check() != nil || len(relaxed.Evaluate(f)) > 0 {
 		return nil

@@ -23,6 +23,8 @@ func TestCommandLineChanges(t *testing.T) {
 		{"root=a ro nosmt", `added "nosmt"`, `boot_options = ["pages=*", "nosmt"]`},
 		{"root=a", `removed "ro"`, `boot_options = ["pages=*", "ro"]`},
 		{"root=b ro", `added "root=b", removed "root=a"`, `boot_options = ["pages=*", "root=b", "root=a"]`},
+		{"root=a ro ostree=/a/0 ostree=/b/0", "added", `boot_options = ["pages=*", "ostree=*"]`},
+		{"root=a ro rootflags=subvol=@/.snapshots/8/snapshot", "added", `boot_options = ["pages=*", "rootflags=subvol=*.snapshots/*"]`},
 		{"ro root=a", "reordered", ""},
 		{"ro root=a nosmt", `added "nosmt", reordered or repeated options in "ro root=a nosmt"`, ""},
 		{"root=a root=a", `removed "ro", reordered or repeated`, ""},

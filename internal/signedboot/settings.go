@@ -56,10 +56,15 @@ const harmlessOptions = `quiet|splash|rhgb|(?:vt\.handoff|panic|crashkernel|logl
 func (s Settings) optionFilter() func(commandLine string) []string {
 	patterns := []string{harmlessOptions}
 	for _, option := range s.Options {
-		patterns = append(patterns, strings.ReplaceAll(regexp.QuoteMeta(option), `\*`, plainCharacter+"*"))
+		patterns = append(patterns, optionExpression(option))
 	}
 	ignored := regexp.MustCompile("^(?:" + strings.Join(patterns, "|") + ")?$")
 	return func(commandLine string) []string {
 		return slices.DeleteFunc(strings.Split(commandLine, " "), ignored.MatchString)
 	}
+}
+
+// optionExpression converts an option with wildcards to a regular expression.
+func optionExpression(option string) string {
+	return strings.ReplaceAll(regexp.QuoteMeta(option), `\*`, plainCharacter+"*")
 }

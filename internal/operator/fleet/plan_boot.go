@@ -34,7 +34,7 @@ func PlanBoot(hostPath string, h *Host, record openbao.Host, lastBoot *openbao.B
 		return p
 	case BootSigned:
 		p.planSettings(h.BootSettings, record.SignedBoot)
-		p.planSigned(record, lastBoot)
+		p.planSigned(h.BootSettings, record, lastBoot)
 	case BootEnforce:
 		p.planPin(record, lastBoot)
 	case BootWatch:
@@ -86,7 +86,7 @@ func (p *BootPlan) planSettings(wanted signedboot.Settings, current *signedboot.
 	}
 }
 
-func (p *BootPlan) planSigned(record openbao.Host, lastBoot *openbao.BootVerdict) {
+func (p *BootPlan) planSigned(settings signedboot.Settings, record openbao.Host, lastBoot *openbao.BootVerdict) {
 	const retry = `, then run "omen apply" again. Or set boot = "monitor" for this host`
 	switch {
 	case record.SignedBoot.IsEnforced():
@@ -99,6 +99,10 @@ func (p *BootPlan) planSigned(record openbao.Host, lastBoot *openbao.BootVerdict
 	case !lastBoot.Accepted:
 		p.blockRefusedBoot(record.Name)
 	default:
+		if option := settings.FindVolatile(lastBoot.Signed); option != nil {
+			p.block("the kernel option "+option.Name+" will change by itself, which would lock the host out", option.Fix+retry)
+			return
+		}
 		details := append([]string{"refuse logins if a signer or a kernel option changes"}, lastBoot.Signed.Summarize()...)
 		if len(lastBoot.Signed.CommandLines)+len(lastBoot.Signed.OtherSteps) > 0 {
 			details = append(details, `accept the current kernel options, which "omen host" shows`)

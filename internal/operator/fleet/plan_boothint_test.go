@@ -27,3 +27,32 @@ func TestBootPlanOmitsKernelOptions(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestSignedBootIsNotActivatedOnVolatileOption(t *testing.T) {
+	const snapshot = "rootflags=subvol=@secret/.snapshots/7/snapshot"
+	for _, tc := range []struct{ option, allowed, hint string }{
+		{"root=LABEL=cloudimg-rootfs", "", "update-grub"},
+		{"root=LABEL=other", "", ""},
+		{"ignition.firstboot", "", "reboot the host"},
+		{"ignition.firstboot", "ignition.firstboot", ""},
+		{"ostree=/secret/0", "", `"ostree=*"`},
+		{"ostree=/secret/0", "ostree=/secret/0", `"ostree=*"`},
+		{"ostree=/secret/0", "ostree=*", ""},
+		{snapshot, "", `"rootflags=subvol=*.snapshots/*"`},
+		{snapshot, "rootflags=subvol=*.snapshots/*", ""},
+		{"rootflags=subvol=root", "", ""},
+	} {
+		h := &Host{Boot: BootSigned, BootSettings: signedboot.Settings{Options: strings.Fields(tc.allowed)}}
+		record := openbao.Host{SignedBoot: &signedboot.Status{Settings: h.BootSettings}}
+		lastBoot := &openbao.BootVerdict{Accepted: true, Signed: &signedboot.Facts{CommandLines: []string{"ro " + tc.option}}}
+		p := PlanBoot("a", h, record, lastBoot)
+		activates := len(p.Changes) > 0
+		if activates != (tc.hint == "") || !strings.Contains(p.Hint, tc.hint) || strings.Contains(p.Obstacle+p.Hint, "secret") {
+			t.Errorf("%q: got %+v", tc, p)
+		}
+		record.SignedBoot.Enforced = true
+		if p := PlanBoot("a", h, record, lastBoot); p.Obstacle != "" || len(p.Changes) > 0 {
+			t.Errorf("%q: an active policy got %+v", tc, p)
+		}
+	}
+}
