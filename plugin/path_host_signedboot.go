@@ -21,7 +21,7 @@ func (b *backend) pathHostSignedBoot() *framework.Path {
 	responseFields := signedBootSettingFields()
 	responseFields["enforced"] = &framework.FieldSchema{Type: framework.TypeBool, Description: "Whether a boot was accepted, so that the policy refuses other boots."}
 	responseFields["recorded"] = &framework.FieldSchema{
-		Type: framework.TypeMap, Description: "The facts of the accepted boots, with the fields signers, command_lines, other_steps and without_command_line.",
+		Type: framework.TypeMap, Description: "The facts of the accepted boots, with the fields signers, command_lines, other_steps, without_command_line and version.",
 	}
 	return &framework.Path{
 		Pattern:      hostPrefix + framework.GenericNameRegex("name") + "/signed-boot",

@@ -31,7 +31,8 @@ func (b *backend) pathVerdict() *framework.Path {
 						"would_refuse, state, state_id, firmware and until (when the matching entry expires). The fields moved (pcr, " +
 						"component, text) and moved_at describe the most recent change in the boot measurements. For a host with a " +
 						"signed boot policy, signed_boot has the signers and command lines, signed_boot_id identifies them, and " +
-						"settings_to_accept has the lines for fleet.toml that would accept them. If an accepted boot follows " +
+						"settings_to_accept has the lines for fleet.toml that would accept them. signed_boot_outdated is true if a record of " +
+						"version 0 compares such a boot differently. If an accepted boot follows " +
 						"a refusal, last_refused_boot has the fields at, findings and moved of the most recent refusal."},
 				}),
 			},
@@ -93,6 +94,7 @@ func (r *verdictRecord) describe(h *host) (map[string]any, error) {
 		details["signed_boot_id"] = r.Signed.ID()
 		if h != nil && h.SignedBoot.IsEnforced() {
 			details["settings_to_accept"] = h.SignedBoot.SettingsToAccept(r.Signed)
+			details["signed_boot_outdated"] = r.hasOutdatedRecord(h.SignedBoot)
 		}
 	}
 	if !r.MovedAt.IsZero() {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"funlab.casa/omen/attest"
@@ -72,4 +73,15 @@ func (a *admission) checkSignedBoot(p proof, r *verdictRecord) error {
 	first := violations[0]
 	// OpenBao logs the refusal, and an option may be a password.
 	return attest.Refuse(rule, "%s: %s", first.Check, signedboot.Redact(first.Check, first.Text))
+}
+
+// hasOutdatedRecord reports whether operators should know that the host's record has version 0.
+func (r *verdictRecord) hasOutdatedRecord(policy *signedboot.Policy) bool {
+	facts := *r.Signed
+	if !facts.CanUpgradeRecord() && r.State != nil { // older facts do not name the boot loader, and a guess suffices for advice
+		facts.GRUBKernel = slices.ContainsFunc(r.State.Components, func(c bootpolicy.Component) bool {
+			return strings.Contains(strings.ToLower(c.Name), "grub")
+		})
+	}
+	return policy.Recorded.IsOutdatedFor(&facts)
 }

@@ -3,6 +3,7 @@
 package plugin
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -186,4 +187,35 @@ func TestBaselineWithoutSignersOnlyReportsNewSigner(t *testing.T) {
 	rewriteRecord(f, baselinePrefix+"fleet", func(b *baseline) { b.Entries[0].State.Signers = map[string]string{"other": ""} })
 	f.bootGuest("new-signer")
 	f.wantLoginRejected(attest.RuleBootPolicy)
+}
+
+func TestOldSignedBootRecordLocksNoHostOut(t *testing.T) {
+	f := newGuestFixture(t)
+	for name, old := range bootlogs.OldRecords(t) {
+		wantOutdated := func(want bool) {
+			t.Helper()
+			roles := f.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["roles"].(map[string]any)
+			if got := roles["boot"].(map[string]any)["signed_boot_outdated"]; got != want {
+				t.Errorf("%s: signed_boot_outdated is %v", name, got)
+			}
+		}
+		rewriteRecord(f, hostPrefix+"spire", func(h *host) {
+			h.SignedBoot = nil
+			must.OK(t, json.Unmarshal(old.Policy, &h.SignedBoot))
+		})
+		f.bootGuest(name)
+		f.mustLogin(bootAccepted, true)
+		rewriteRecord(f, verdictPrefix+"spire/boot", func(r *verdictRecord) {
+			r.Signed = nil
+			must.OK(t, json.Unmarshal(old.Facts, &r.Signed))
+		})
+		wantOutdated(name != bootlogs.First)
+
+		f.write(signedBootPath, map[string]any{"options": "nosmt"})
+		f.mustLogin(bootAccepted, true)
+		wantOutdated(name != bootlogs.First)
+		f.write(signedBootPath, map[string]any{"accept": f.signedBootID("spire", "boot")})
+		f.mustLogin(bootAccepted, true)
+		wantOutdated(false)
+	}
 }

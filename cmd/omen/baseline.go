@@ -53,7 +53,11 @@ func printBootChanges(w io.Writer, boots map[string]*openbao.BootVerdict) {
 	var changes []string
 	hosts := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(boots)) {
-		for _, change := range describePromotedBoot(*boots[name]) {
+		lines := describePromotedBoot(*boots[name])
+		if boots[name].UpgradesRecord() { // the old comparison has no finding for an added initrd
+			lines = append(lines, boots[name].Signed.Describe()...)
+		}
+		for _, change := range lines {
 			changes = fleet.Union(changes, change)
 			hosts[change] = fleet.Union(hosts[change], name)
 		}

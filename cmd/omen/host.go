@@ -205,6 +205,7 @@ func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now
 	case b.Accepted:
 		r.writeRow("not enforced", b.Signed.Problem)
 	}
+	r.writeRow("old record", describeOutdatedRecord(h.Name, b)...)
 	r.writeRow("changed "+formatAgo(b.ChangedAt, now), describeBootChanges(b)...)
 	if last := b.LastRefused; last != nil {
 		refused := &openbao.BootVerdict{Findings: last.Findings, Changes: last.Changes}
@@ -212,6 +213,22 @@ func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now
 		r.writeRow("", describeBootFindings(refused)...)
 		r.writeRow("", describeBootChanges(refused)...)
 	}
+}
+
+// describeOutdatedRecord explains a signed boot policy that keeps the comparison of an older plugin.
+func describeOutdatedRecord(host string, b *openbao.BootVerdict) []string {
+	if !b.SignedOutdated {
+		return nil
+	}
+	lines := []string{"until you promote a boot, the policy may miss an initrd added to a UKI, and may refuse a UKI's update or add-on"}
+	switch {
+	case !b.UpgradesRecord():
+		return append(lines, "an older plugin has read this boot, so promote the boot after the next kernel update")
+	case len(b.Findings) == 0: // otherwise the command would accept more than the host has now
+		return append(lines, "if you trust this boot, and the host has not used kexec since, run:",
+			termsafe.Command("omen", "baseline", "promote", host, "--role", b.Role))
+	}
+	return lines
 }
 
 // pcrDescriptions describes what firmware and boot loaders measure into each PCR. The sources are

@@ -56,6 +56,17 @@ func (e event) isSeparator() bool {
 	return e.measures([]byte{0, 0, 0, 0}) || e.measures([]byte{0xff, 0xff, 0xff, 0xff})
 }
 
+// description returns the first printable ASCII characters of the event's data, which may be UTF-16.
+func (e event) description() string {
+	const tagHeaderSize, maxLength = 8, 64
+	data := e.Data
+	if len(data) >= tagHeaderSize && int(binary.LittleEndian.Uint32(data[4:])) == len(data)-tagHeaderSize {
+		data = data[tagHeaderSize:] // a tagged event starts with an ID and a size
+	}
+	text := slices.DeleteFunc(slices.Clone(data), func(b byte) bool { return b < ' ' || b > '~' })
+	return string(text[:min(len(text), maxLength)])
+}
+
 func (e event) unreadable(reason string) error {
 	return fmt.Errorf("PCR %d: event %d %s", e.PCR, e.Index, reason)
 }

@@ -41,6 +41,15 @@ type Facts struct {
 	CommandLines []string `json:"command_lines,omitempty"`
 	// OtherSteps holds the other measurements that can replace the kernel, or change or hide its options.
 	OtherSteps []string `json:"other_steps,omitempty"`
+
+	// Version is 0 if an older plugin has stored the facts. They then lack the step for an initrd, and
+	// the following fields.
+	Version int `json:"version,omitempty"`
+	// GRUBKernel is true if GRUB has loaded a kernel itself, and could thus give it any initrd.
+	GRUBKernel bool `json:"grub_kernel,omitempty"`
+	// Descriptions maps steps to the log's text about them, in printable ASCII. The TPM has not hashed
+	// that text, so it is only for display.
+	Descriptions map[string]string `json:"unverified_descriptions,omitempty"`
 }
 
 // ID identifies the facts, so that an operator accepts exactly the boot that was displayed.
@@ -54,7 +63,7 @@ func (f *Facts) Summarize() (lines []string) {
 		lines = append(lines, "signer "+f.Signers.Label(id))
 	}
 	if len(f.CommandLines) == 0 {
-		lines = append(lines, "the boot loader measures no kernel command line, so an edit may go unnoticed")
+		lines = append(lines, "no kernel command line is measured, so only one that is embedded in a UKI is protected")
 	}
 	return lines
 }
@@ -66,9 +75,16 @@ func (f *Facts) Describe() []string {
 		lines = append(lines, fmt.Sprintf("kernel command line %+q", line))
 	}
 	for _, step := range f.OtherSteps {
-		lines = append(lines, fmt.Sprintf("boot loader step %+q", step))
+		lines = append(lines, f.describeStep(step))
 	}
 	return lines
+}
+
+func (f *Facts) describeStep(step string) string {
+	if description := f.Descriptions[step]; description != "" {
+		return fmt.Sprintf("boot loader step %+q (unverified description: %+q)", step, description)
+	}
+	return fmt.Sprintf("boot loader step %+q", step)
 }
 
 // Widen returns selection with the PCRs that [Observe] needs.
@@ -120,7 +136,7 @@ func readFacts(selection attest.Selection, values [][]byte, rawLog []byte) (*Fac
 	if len(signers) == 0 {
 		return nil, errors.New("PCR 7 names no signer")
 	}
-	facts := &Facts{Signers: signers}
+	facts := &Facts{Signers: signers, Version: currentVersion, Descriptions: map[string]string{}}
 	for _, pcr := range []int{grubPCR, systemdPCR} {
 		if err := verifyReplay(log, selection, values, pcr); err != nil {
 			return nil, err

@@ -109,7 +109,8 @@ func TestAdditionalMeasurements(t *testing.T) {
 	}{
 		"other kernel":        {grub("linuxefi (hd0,gpt2)/vmlinuz-7 " + line), ""},
 		"menu entry":          {grub("menuentry Rescue { linux /vmlinuz single }"), ""},
-		"systemd-boot":        {measurement(12, "", wide(`initrd=\a initrd=\b `+line)), ""},
+		"systemd-boot":        {measurement(12, "", wide(line)), ""},
+		"first initrd":        {measurement(12, "", wide(`initrd=\a initrd=\b `+line)), initrdStep},
 		"Thunderbolt":         {measurement(7, "", "DMA Protection Disabled"), ""},
 		"text in PCR 7":       {measurement(7, "", "Any setting\x00"), ""},
 		"systemd-boot edited": {measurement(12, "", wide(line+" single")), `added "single"`},

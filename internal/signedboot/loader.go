@@ -28,7 +28,13 @@ var (
 	grubOtherStep = regexp.MustCompile(`^(?:[/(]|(?:! )*(?:linux|linuxefi|linux16|rmmod|chainloader|multiboot2?|module2?|xen_hypervisor|xen_module)(?: |$))`)
 	// initrdOptions matches the file names that systemd-boot puts before the kernel's options.
 	initrdOptions = regexp.MustCompile(`^(?:initrd=` + plainCharacter + `+(?: |$))+`)
+	// chainloaderFile matches GRUB's chainloader command up to the end of the file name.
+	chainloaderFile = regexp.MustCompile(`^chainloader [/(]` + plainCharacter + `*( |$)`)
 )
+
+// initrdStep stands for the initrds that a boot entry names. systemd-stub may add them to a UKI
+// without verifying them. As a step, it cannot be allowed by any pattern in [Settings].
+const initrdStep = "initrd from the boot entry"
 
 // readLoaderEvents adds the command lines and other steps in a verified PCR.
 func (f *Facts) readLoaderEvents(log *eventlog.Log, hash crypto.Hash, pcr int) error {
@@ -36,7 +42,7 @@ func (f *Facts) readLoaderEvents(log *eventlog.Log, hash crypto.Hash, pcr int) e
 		if err := f.readLoaderEvent(e); err != nil {
 			return err
 		}
-		if len(f.CommandLines)+len(f.OtherSteps) > maxTexts {
+		if len(f.CommandLines)+len(without(f.OtherSteps, []string{initrdStep})) > maxTexts {
 			return fmt.Errorf("the boot loader has measured more than %d command lines and other steps", maxTexts)
 		}
 	}
@@ -49,7 +55,9 @@ func (f *Facts) readLoaderEvent(e event) error {
 	}
 	data, ok := e.hashedPart(withoutLabel(e.Data))
 	if !ok && e.PCR == systemdPCR { // systemd-stub logs only a description of credentials and add-ons
-		return addText(&f.OtherSteps, e, fmt.Sprintf("measurement %x in PCR %d", e.Digest, e.PCR))
+		step := fmt.Sprintf("measurement %x in PCR %d", e.Digest, e.PCR)
+		f.Descriptions[step] = e.description()
+		return addText(&f.OtherSteps, e, step)
 	}
 	if !ok {
 		return e.unreadable("does not match its digest")
@@ -61,6 +69,9 @@ func (f *Facts) readLoaderEvent(e event) error {
 	if !ok {
 		return e.unreadable("is not from GRUB or systemd-boot")
 	}
+	if initrdOptions.MatchString(text) && !slices.Contains(f.OtherSteps, initrdStep) {
+		f.OtherSteps = append(f.OtherSteps, initrdStep)
+	}
 	return addText(&f.CommandLines, e, initrdOptions.ReplaceAllString(text, ""))
 }
 
@@ -68,6 +79,7 @@ func withoutLabel(data []byte) []byte { return data[len(grubLabel.Find(data)):] 
 
 func (f *Facts) readGRUBText(e event, text string) error {
 	if match := grubKernelLine.FindStringSubmatch(text); match != nil {
+		f.GRUBKernel = true
 		return addText(&f.CommandLines, e, match[1])
 	}
 	if grubOtherStep.MatchString(text) {

@@ -34,6 +34,9 @@ type Recorded struct {
 	OtherSteps   []string `json:"other_steps,omitempty"`
 	// WithoutCommandLine is true if an accepted boot measured no command line.
 	WithoutCommandLine bool `json:"without_command_line,omitempty"`
+	// Version selects the comparison, see currentVersion. Version 0 must stay omitted, because the
+	// plugin discards its cached verdict if the policy's JSON changes.
+	Version int `json:"version,omitempty"`
 }
 
 // Escaped is like [Facts.Escaped].
@@ -66,6 +69,9 @@ func (p *Policy) Accept(f *Facts) error {
 	r.CommandLines = appendRecent(r.CommandLines, f.CommandLines)
 	r.OtherSteps = appendRecent(r.OtherSteps, f.OtherSteps)
 	r.WithoutCommandLine = r.WithoutCommandLine || len(f.CommandLines) == 0
+	if f.CanUpgradeRecord() {
+		r.Version = currentVersion
+	}
 	return nil
 }
 
@@ -114,6 +120,9 @@ func (p *Policy) Evaluate(f *Facts) (violations []Violation) {
 	}
 	filter := p.optionFilter()
 	var accepted [][]string
+	if p.Recorded.acceptsEmptyLine(f) {
+		accepted = append(accepted, nil)
+	}
 	for _, line := range p.Recorded.CommandLines {
 		accepted = append(accepted, filter(line))
 	}
@@ -123,8 +132,8 @@ func (p *Policy) Evaluate(f *Facts) (violations []Violation) {
 			violations = append(violations, compareWithNearest(options, accepted))
 		}
 	}
-	for _, step := range without(f.OtherSteps, p.Recorded.OtherSteps) {
-		violations = append(violations, Violation{Check: CheckOptions, Text: fmt.Sprintf("new boot loader step %+q", step)})
+	for _, step := range slices.DeleteFunc(slices.Clone(f.OtherSteps), p.Recorded.acceptsStep) {
+		violations = append(violations, Violation{Check: CheckOptions, Text: "new " + f.describeStep(step)})
 	}
 	return violations
 }

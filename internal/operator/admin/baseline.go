@@ -129,7 +129,7 @@ func baselineKey(v *openbao.BootVerdict) string {
 
 func (p *promotion) addToRecord(h openbao.Host, verdict *openbao.BootVerdict) {
 	path := p.Bao.HostPath(h.Name)
-	if h.SignedBoot.IsEnforced() && len(verdict.SignedFindings()) > 0 {
+	if h.SignedBoot.IsEnforced() && (len(verdict.SignedFindings()) > 0 || verdict.UpgradesRecord()) {
 		p.Add("accept the current signers and kernel options of "+h.Name+", in addition to the previous ones",
 			openbao.Write(fleet.SignedBootPath(path), openbao.Fields{"accept": verdict.SignedID}))
 	}

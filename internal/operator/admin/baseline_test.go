@@ -82,6 +82,12 @@ func TestPromoteAcceptsOnlyIntendedBoots(t *testing.T) {
 		"same signers":                {func(in *promotionInput) { in.failSigned() }, "<nil>", "PUT"},
 		"same signers and other PCRs": {func(in *promotionInput) { in.failSigned(bootpolicy.PCRValues) }, baseline, signers},
 		"signers are not enforced":    {func(in *promotionInput) { in.verdict.Signed = new(signedboot.Facts) }, baseline, signers},
+		"outdated record": {func(in *promotionInput) {
+			in.failSigned()
+			in.args = []string{"web"}
+			in.verdict.Accepted = true
+			in.verdict.SignedOutdated = true
+		}, signers, baseline},
 		"unsigned boot": {func(in *promotionInput) {
 			in.failSigned(signedboot.CheckSigners)
 			in.verdict.Signed.Problem = "Secure Boot is off"

@@ -27,7 +27,8 @@ type BootVerdict struct {
 	// The following fields are set only if the host had boot = "signed" at the time.
 	Signed           *signedboot.Facts `json:"signed_boot,omitempty"`
 	SignedID         string            `json:"signed_boot_id,omitempty"`
-	SettingsToAccept []string          `json:"settings_to_accept,omitempty"` // lines for fleet.toml
+	SettingsToAccept []string          `json:"settings_to_accept,omitempty"`   // lines for fleet.toml
+	SignedOutdated   bool              `json:"signed_boot_outdated,omitempty"` // see [signedboot.Recorded.IsOutdatedFor]
 
 	LastRefused *RefusedBoot `json:"last_refused_boot,omitempty"` // set only if Accepted is true
 }
@@ -63,6 +64,11 @@ func (b *BootVerdict) RedactedFindingsOf(checks ...string) (texts []string) {
 // SignedFindings returns the reasons for which boot = "signed" has refused the boot.
 func (b *BootVerdict) SignedFindings() []string {
 	return b.FindingsOf(signedboot.CheckSigners, signedboot.CheckOptions)
+}
+
+// UpgradesRecord reports whether promoting the boot replaces the comparison of an outdated record.
+func (b *BootVerdict) UpgradesRecord() bool {
+	return b.SignedOutdated && b.Signed != nil && b.Signed.CanUpgradeRecord()
 }
 
 // BootVerdict reads a host's boot verdict under one login role. It returns nil if there is none.

@@ -3,11 +3,15 @@
 // Package bootlogs holds the event logs of one virtual machine through routine and unwanted changes.
 // The machine is Debian 12 under QEMU with OVMF 2022.11, Microsoft's keys, shim 16.1 and GRUB 2.06.
 // The division into routine and unwanted boots is model-labelled.
+//
+// The logs named uki-* come from a Debian 13 guest that starts a unified kernel image with
+// systemd-boot 257 or GRUB. The log systemd-boot is uki-first with a constructed boot entry.
 package bootlogs
 
 import (
 	"embed"
 	"encoding/binary"
+	"encoding/json"
 	"slices"
 	"testing"
 
@@ -15,7 +19,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-//go:embed testdata/*.bin
+//go:embed testdata/*.bin testdata/records-v0.json
 var files embed.FS
 
 // First names the boot from which the other boots differ.
@@ -68,4 +72,18 @@ func Encode(t testing.TB, events []eventlog.Event) []byte {
 		log = append(log, e.Data...)
 	}
 	return log
+}
+
+// An OldRecord holds the JSON that the code of commit ae121921 wrote when it accepted a boot.
+type OldRecord struct {
+	Policy, Facts json.RawMessage
+	ID            string
+}
+
+// OldRecords returns the records of version 0, keyed by the name of the boot.
+func OldRecords(t testing.TB) (records map[string]OldRecord) {
+	t.Helper()
+	data := must.Get(files.ReadFile("testdata/records-v0.json"))(t)
+	must.OK(t, json.Unmarshal(data, &records))
+	return records
 }
