@@ -93,7 +93,7 @@ func (p *BootPlan) planSigned(settings signedboot.Settings, record openbao.Host,
 	case record.SignedBoot == nil || lastBoot == nil || lastBoot.Signed == nil:
 		p.waitForLogin("OpenBao has not seen the host's signers and kernel options yet")
 	case lastBoot.Signed.Unreadable:
-		p.block(lastBoot.Signed.Problem, `check that Secure Boot is on, and run "omen-agent doctor" on the host`+retry)
+		p.block(lastBoot.Signed.Problem, `check that Secure Boot is on, reboot fully if the host has used kexec, and run "omen-agent doctor" on the host`+retry)
 	case lastBoot.Signed.Problem != "":
 		p.block(lastBoot.Signed.Problem, `correct that, reboot the host and run "omen-agent report" on it`+retry)
 	case !lastBoot.Accepted:

@@ -14,7 +14,7 @@ import (
 )
 
 // UnsignedBootHint is the hint for a host whose boot cannot satisfy boot = "signed".
-const UnsignedBootHint = `boot the host with Secure Boot, shim's validation and a valid event log, or set boot = "monitor" for it in fleet.toml`
+const UnsignedBootHint = `boot the host with Secure Boot, shim's validation and a valid event log (kexec is not enough), or set boot = "monitor" for it in fleet.toml`
 
 // BootAdvice explains a refused boot, and how to accept it.
 type BootAdvice struct {
