@@ -28,8 +28,22 @@ type Settings map[string]string
 func (p Profile) Load(root string) (Settings, error) { return p.LoadWith(root, nil) }
 
 // LoadWith is like Load, but also applies environment variables ("NAME=value"), which override the
-// files. An empty value means that the value is unknown, and does not override anything.
+// files. An empty value means that the value is unknown, and does not override anything. For the
+// servers and the tenant, an existing file in KEYLIME_COMPONENT_CONFIG replaces all other files.
 func (p Profile) LoadWith(root string, environment []string) (Settings, error) {
+	for _, variable := range environment {
+		file, ok := strings.CutPrefix(variable, p.envVar("")+"CONFIG=")
+		if !ok || p.TOML {
+			continue
+		}
+		if filepath.IsAbs(file) {
+			file = filepath.Join(root, file)
+		}
+		if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
+			settings, _, err := p.load([]string{file}, environment)
+			return settings, err
+		}
+	}
 	files, err := p.configFiles(root)
 	if err != nil {
 		return nil, err

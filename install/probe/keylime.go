@@ -89,6 +89,11 @@ const oldRegistrarAPIVersion = "2.1"
 
 func (c *Client) apiPrefix(ctx context.Context) (string, error) {
 	versions, err := c.Version(ctx)
+	return c.prefixFor(versions.Current, err)
+}
+
+// prefixFor returns the API prefix, given the result of a request for /version.
+func (c *Client) prefixFor(version string, err error) (string, error) {
 	if status, ok := errors.AsType[*StatusError](err); ok {
 		switch status.Status {
 		case http.StatusGone:
@@ -100,10 +105,10 @@ func (c *Client) apiPrefix(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if !versionPattern.MatchString(versions.Current) {
+	if !versionPattern.MatchString(version) {
 		return "", fmt.Errorf("%s: the response has no usable current_version", c.target.Address)
 	}
-	return "/v" + versions.Current, nil
+	return "/v" + version, nil
 }
 
 // ErrNotRefused means that a server accepted a server certificate as a client certificate.

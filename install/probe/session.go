@@ -26,7 +26,7 @@ const (
 	maxIdleConnections = 8
 )
 
-// Session sends requests to the REST API of a verifier or registrar. Unlike a [Client], it reuses
+// Session sends requests to the REST API of a Keylime server or agent. Unlike a [Client], it reuses
 // its connections, because each handshake may require a TPM signature.
 type Session struct {
 	target Target
@@ -46,7 +46,8 @@ type Request struct {
 
 // Open negotiates the API version. The caller must close the session.
 func (c *Client) Open(ctx context.Context) (*Session, error) {
-	prefix, err := c.apiPrefix(ctx)
+	versions, err := c.Version(ctx)
+	prefix, err := c.prefixFor(cmp.Or(versions.Current, versions.One), err)
 	if err != nil {
 		return nil, err
 	}

@@ -75,3 +75,6 @@ func (t *TPM) Sign(ctx context.Context, key, digest []byte) (signature []byte, e
 	})
 	return signature, err
 }
+
+// Device returns the address of the TPM, for [tpm.Config].
+func (t *TPM) Device() string { return t.sim.Device() }

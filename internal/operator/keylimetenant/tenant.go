@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimetenant
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// maxResponseSize exceeds the largest policy that a verifier accepts by default.
+const maxResponseSize = 128 << 20
+
+// ErrNoPolicy means that the verifier has no policy with the requested name.
+var ErrNoPolicy = errors.New("the verifier has no runtime policy")
+
+// Tenant is a connection to the verifier.
+type Tenant struct {
+	config      *config // a pointer, so that printing a Tenant does not show the key's password
+	certificate *tls.Certificate
+	bundle      []byte
+	verifier    *probe.Client
+	session     *probe.Session
+}
+
+// Open connects to the verifier. The caller must close the result.
+func Open(ctx context.Context) (*Tenant, error) {
+	t, err := open(ctx)
+	if err != nil {
+		return nil, errhint.Errorf(cmp.Or(errhint.Of(err), tenantHint), "connect to the verifier: %w", err)
+	}
+	return t, nil
+}
+
+func open(ctx context.Context) (*Tenant, error) {
+	c, err := loadConfig(keylime.Tenant)
+	if err != nil {
+		return nil, err
+	}
+	certificate, err := c.clientCertificate(ctx, tpm.DefaultDevice)
+	if err != nil {
+		return nil, err
+	}
+	t := &Tenant{config: &c, certificate: &certificate}
+	if t.bundle, err = c.trustedCAs(); err != nil {
+		return nil, err
+	}
+	if t.verifier, err = t.newClient(ctx, keylime.Verifier); err != nil {
+		return nil, err
+	}
+	t.session, err = t.verifier.Open(ctx)
+	return t, err
+}
+
+// Close closes the connection.
+func (t *Tenant) Close() { t.session.Close() }
+
+// Policy returns the JSON of a runtime policy.
+func (t *Tenant) Policy(ctx context.Context, name string) ([]byte, error) {
+	var response struct {
+		Results struct {
+			Policy string `json:"runtime_policy"`
+		}
+	}
+	err := t.session.Do(ctx, probe.Request{Path: "/allowlists/" + name, Limit: maxResponseSize}, &response)
+	if probe.NotFound(err) {
+		return nil, errhint.Errorf("to list the policies, run: keylime_tenant -c listruntimepolicy", "%w %q", ErrNoPolicy, name)
+	}
+	return []byte(response.Results.Policy), err
+}
+
+// StorePolicy creates a runtime policy, or overwrites it if exists is set.
+func (t *Tenant) StorePolicy(ctx context.Context, name string, policy []byte, exists bool) error {
+	request := probe.Request{Method: http.MethodPost, Path: "/allowlists/" + name, Body: map[string]any{"runtime_policy": policy, "runtime_policy_key": ""}}
+	if exists {
+		request.Method = http.MethodPut
+	}
+	err := t.session.Do(ctx, request, nil)
+	if failure, ok := errors.AsType[*probe.StatusError](err); ok && failure.Status == http.StatusConflict {
+		return errhint.Errorf(`choose another name, or extend the policy with "omen runtime-policy add"`, "the verifier already has a runtime policy %q", name)
+	}
+	return err
+}
