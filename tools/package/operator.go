@@ -26,6 +26,9 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			// directory.
 			{path: "/usr/share/omen/prometheus/omen.rules.yml", source: "dist/prometheus/omen.rules.yml"},
 			{path: "/usr/share/omen/grafana/omen.json", source: "dist/grafana/omen.json"},
+			{path: "/usr/share/omen/updates/omen-updates.sh", source: "dist/updates/omen-updates.sh"},
+			{path: "/usr/share/omen/updates/omen-updates.service", source: "dist/updates/omen-updates.service"},
+			{path: "/usr/share/omen/updates/omen-updates.timer", source: "dist/updates/omen-updates.timer"},
 			{path: "/usr/share/doc/omen/examples/fleet.toml", source: "dist/fleet.toml"},
 		},
 		formatFiles: map[string][]file{

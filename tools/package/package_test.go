@@ -170,7 +170,7 @@ func (b builder) testContents(t *testing.T) {
 		"/usr/share/man/man7/omen-agent.7.gz", "/usr/lib/systemd/system/omen-agent-join.service",
 		"/usr/share/bash-completion/completions/omen-agent", "/usr/share/fish/vendor_completions.d/omen-agent.fish",
 		"/usr/lib/udev/rules.d/60-omen-agent.rules", "/usr/share/doc/omen-agent/examples/agent.toml", "/etc/omen-agent",
-		"/usr/share/omen-agent/ima/ima-policy", "/usr/share/omen-agent/ima/initramfs-tools.conf",
+		"/usr/share/omen-agent/ima/ima-policy", "/usr/share/omen-agent/ima/initramfs-tools.conf", "/usr/share/omen-agent/ima/dracut.conf",
 	}
 	for _, arch := range architectures {
 		list := mustRun(t, "dpkg-deb", "--contents", filepath.Join(b.OutDir, debFile(program.Agent, arch)))
@@ -195,6 +195,7 @@ func (b builder) testContents(t *testing.T) {
 		"/usr/share/bash-completion/completions/omen", "/usr/share/zsh/vendor-completions/_omen",
 		"/usr/share/fish/vendor_completions.d/omen.fish", "/usr/share/omen/fleet.schema.json", "/usr/share/doc/omen/examples/fleet.toml",
 		"/usr/lib/systemd/system/omen-auto-unseal.service", "/usr/share/omen/prometheus/omen.rules.yml", "/usr/share/omen/grafana/omen.json",
+		"/usr/share/omen/updates/omen-updates.sh", "/usr/share/omen/updates/omen-updates.service", "/usr/share/omen/updates/omen-updates.timer",
 	} {
 		if !strings.Contains(list, " ."+want+"\n") {
 			t.Errorf("omen: no %s in\n%s", want, list)

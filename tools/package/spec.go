@@ -62,6 +62,7 @@ never leave the host, and by default are sealed to its TPM.`,
 			{path: "/usr/share/fish/vendor_completions.d/omen-agent.fish", content: generated.fish},
 			{path: "/usr/share/omen-agent/ima/ima-policy", source: "dist/ima/ima-policy"},
 			{path: "/usr/share/omen-agent/ima/initramfs-tools.conf", source: "dist/ima/initramfs-tools.conf"},
+			{path: "/usr/share/omen-agent/ima/dracut.conf", source: "dist/ima/dracut.conf"},
 			{path: "/usr/share/doc/omen-agent/examples/agent.toml", source: "dist/agent.toml"},
 		},
 		formatFiles: map[string][]file{
