@@ -181,6 +181,13 @@ func (*createPolicyCommand) Examples() []clidoc.Example {
 func (*addToPolicyCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Allow updates before the hosts install them", Command: "omen runtime-policy add base *.deb"},
+		{Purpose: "Allow the files in the output of sha256sum", Command: "omen runtime-policy add base scripts.sha256"},
+	}
+}
+
+func (*checkPolicyCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{
+		{Purpose: "Find out whether a host would pass a policy", Command: "omen runtime-policy check base node1"},
 	}
 }
 

@@ -63,9 +63,9 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 
 // TestHostileServerTestsCoverAllCommands checks that every command is listed in quickCommands or
 // slowCommands. "omen auto-unseal" is exempt, because it needs a TPM and systemd and has its own
-// tests. So is "omen runtime-policy", which does not contact OpenBao.
+// tests. So is "omen runtime-policy", which needs a Keylime verifier.
 func TestHostileServerTestsCoverAllCommands(t *testing.T) {
-	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal", "runtime-policy create", "runtime-policy add"})
+	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal", "runtime-policy create", "runtime-policy add", "runtime-policy check"})
 	visitCommands(commandModel(t).Node, nil, func(path []string) {
 		if !slices.ContainsFunc(commands, func(line string) bool { return strings.HasPrefix(line+" ", strings.Join(path, " ")+" ") }) {
 			t.Errorf("omen %s is not tried", strings.Join(path, " "))

@@ -3,48 +3,76 @@
 package main
 
 import (
+	"cmp"
+	"fmt"
 	"io"
+	"regexp"
+	"strconv"
 
 	"funlab.casa/omen/internal/operator/runtimepolicy"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type runtimePolicyCommand struct {
 	Create createPolicyCommand `cmd:"" help:"Create a runtime policy from a trusted image."`
-	Add    addToPolicyCommand  `cmd:"" help:"Allow new packages in a runtime policy."`
+	Add    addToPolicyCommand  `cmd:"" help:"Allow new packages or files in a runtime policy."`
+	Check  checkPolicyCommand  `cmd:"" help:"List what a host has run that a runtime policy lacks."`
 }
 
 type runtimePolicyArgs struct {
 	Name    string   `arg:"" placeholder:"POLICY" help:"Name of the policy in Keylime's verifier."`
-	Sources []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, or a directory with the root file system of an image."`
+	Exclude []string `sep:"none" placeholder:"REGEX" help:"Allow every file whose path starts with a match. Can be repeated."`
+	IMAKey  []string `name:"ima-key" sep:"none" placeholder:"FILE" help:"Allow every file with an IMA signature from this certificate or public key. Can be repeated."`
+}
+
+func (a runtimePolicyArgs) inputs(sources []string) runtimepolicy.Inputs {
+	return runtimepolicy.Inputs{Sources: sources, Excludes: a.Exclude, KeyFiles: a.IMAKey}
 }
 
 type createPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
+	Sources           []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format, or a directory with the root file system of an image."`
+	Replace           bool     `help:"Discard an existing policy with this name. Hosts that still run versions which the sources lack will fail attestation."`
 }
 
 // Help returns the long description for "omen runtime-policy create --help".
 func (*createPolicyCommand) Help() string {
-	return `Stores a new policy in Keylime's verifier that allows the programs, libraries and kernel modules in the
-sources. It never replaces a policy. To use the policy, put its name into a host's attest setting.
+	return `Stores a new policy in Keylime's verifier that allows the programs, libraries, kernels and modules in the
+sources. To use the policy, put its name into a host's attest setting.
 
-Run it on the tenant's host, because it calls keylime-policy and keylime_tenant. It trusts the sources, so
-never take them from an attested host.`
+Run it on the tenant's host, because it needs keylime-policy and the tenant's certificate. It trusts the
+sources, so never take them from an attested host.`
 }
 
 // Run creates the policy.
 func (c *createPolicyCommand) Run(s *session) error {
-	result, err := runtimepolicy.Create(s.ctx, c.Name, c.Sources)
+	create := runtimepolicy.Create
+	if c.Replace {
+		create = runtimepolicy.Replace
+	}
+	result, err := create(s.ctx, c.Name, c.inputs(c.Sources))
 	if err != nil {
 		return err
 	}
+	printEach(s.stderr, "warning: %s\n", result.Warnings)
 	return showResult(s, result, func(w io.Writer, r runtimepolicy.Result) {
 		termsafe.Fprintf(w, "Created runtime policy %q with %s.\n", r.Policy, termsafe.Count(r.Total, "digest"))
+		printAddedRules(w, r)
 	})
+}
+
+func printAddedRules(w io.Writer, r runtimepolicy.Result) {
+	printEach(w, "Added the exclusion %s\n", r.AddedExcludes)
+	if r.AddedKeys > 0 {
+		termsafe.Fprintf(w, "Added %s.\n", termsafe.Count(r.AddedKeys, "signing key"))
+	}
 }
 
 type addToPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
+	Sources           []string `arg:"" optional:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format, or a directory with the root file system of an image."`
 }
 
 // Help returns the long description for "omen runtime-policy add --help".
@@ -52,17 +80,83 @@ func (*addToPolicyCommand) Help() string {
 	return `Merges the programs in the sources into a policy in Keylime's verifier. Do this before any host installs
 them. Earlier versions stay allowed, attestation continues, and no failed attestation is cleared.
 
-Run it on the tenant's host, because it calls keylime-policy and keylime_tenant. It also needs dpkg-deb or
-rpm. It does not check the signatures of packages, so never take them from an attested host.`
+Run it on the tenant's host, because it needs keylime-policy and the tenant's certificate. It also needs
+dpkg-deb or rpm. It does not check the signatures of packages, so never take them from an attested host.`
 }
 
 // Run extends the policy.
 func (c *addToPolicyCommand) Run(s *session) error {
-	result, err := runtimepolicy.Add(s.ctx, c.Name, c.Sources)
+	if len(c.Sources)+len(c.Exclude)+len(c.IMAKey) == 0 {
+		return fmt.Errorf("%w: expected a source, --exclude or --ima-key", errUsage)
+	}
+	result, err := runtimepolicy.Add(s.ctx, c.Name, c.inputs(c.Sources))
 	if err != nil {
 		return err
 	}
 	return showResult(s, result, func(w io.Writer, r runtimepolicy.Result) {
 		termsafe.Fprintf(w, "Runtime policy %q allows these programs: added %s, %d in total.\n", r.Policy, termsafe.Count(r.Added, "digest"), r.Total)
+		printAddedRules(w, r)
 	})
+}
+
+type checkPolicyCommand struct {
+	Name string `arg:"" placeholder:"POLICY" help:"Name of the policy in Keylime's verifier."`
+	Host string `arg:"" placeholder:"HOST" help:"Name of the host, or the UUID of its Keylime agent. A UUID needs no access to OpenBao."`
+}
+
+// Help returns the long description for "omen runtime-policy check --help".
+func (*checkPolicyCommand) Help() string {
+	return `Lists every entry of the host's IMA log that the policy does not allow, and changes nothing. Run it on the
+tenant's host, before you assign a policy or after a host has failed attestation.
+
+The log is unverified, so a compromised host can hide or invent entries. The command therefore prints no
+digests. It exits with 10 if the policy lacks an entry, or if only part of the log is available.`
+}
+
+// Run compares the host's log with the policy.
+func (c *checkPolicyCommand) Run(s *session) error {
+	uuid, err := c.agentUUID(s)
+	if err != nil {
+		return err
+	}
+	result, err := runtimepolicy.Check(s.ctx, c.Name, uuid)
+	if err != nil {
+		return err
+	}
+	printEach(s.stderr, "warning: %s\n", result.Warnings)
+	if err := showResult(s, result, printPolicyReport); err != nil {
+		return err
+	}
+	return errorIfDifferent(len(result.Missing) > 0 || result.Partial)
+}
+
+// agentUUIDPattern matches a standard UUID, and the hash that Keylime derives from an EK.
+var agentUUIDPattern = regexp.MustCompile(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{64})$`)
+
+func (c *checkPolicyCommand) agentUUID(s *session) (string, error) {
+	if agentUUIDPattern.MatchString(c.Host) {
+		return c.Host, nil
+	}
+	bao := s.open("")
+	records := bao.Keylime()
+	if err := bao.Err(); err != nil {
+		return "", err
+	}
+	for _, h := range cmp.Or(records, new(keylimestate.Fleet)).Hosts {
+		if h.Name == c.Host && h.Status.UUID != "" {
+			return h.Status.UUID, nil
+		}
+	}
+	return "", errhint.Errorf("to list the hosts and their Keylime states, run: omen hosts", "found no Keylime agent for the host %q", c.Host)
+}
+
+func printPolicyReport(w io.Writer, r runtimepolicy.Report) {
+	for _, missing := range r.Missing {
+		termsafe.Fprintf(w, "%s\t%s\n", missing.Reason, strconv.QuoteToASCII(missing.Name))
+	}
+	extent := "the"
+	if r.Partial {
+		extent = "a part of the"
+	}
+	termsafe.Fprintf(w, "Runtime policy %q lacks %d of %d entries in %s host's unverified IMA log.\n", r.Policy, len(r.Missing), r.Entries, extent)
 }

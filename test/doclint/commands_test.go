@@ -16,7 +16,7 @@ var (
 	promptPattern     = regexp.MustCompile(`^[\w-]*[#$] `)
 	// commandPattern matches a command of either program, up to the end of the line or the next
 	// shell operator. It captures the program, the command, and its remaining arguments.
-	commandPattern = regexp.MustCompile(`(?:^|[|;&(] *|^ssh \S+ )(?:\./)?(omen(?:-agent)?)(?: --(?:output|config) \S+| --json)* ((?:baseline |ca |config )?[a-z][a-z-]*)([^|;&)#]*)`)
+	commandPattern = regexp.MustCompile(`(?:^|[|;&(] *|^ssh \S+ )(?:\./)?(omen(?:-agent)?)(?: --(?:output|config) \S+| --json)* ((?:baseline |ca |config |runtime-policy )?[a-z][a-z-]*)([^|;&)#]*)`)
 	flagPattern    = regexp.MustCompile(`(?:^| )(--[a-z][a-z0-9-]*)`)
 )
 

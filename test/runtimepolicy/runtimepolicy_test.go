@@ -6,9 +6,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -16,7 +18,7 @@ import (
 func TestMain(m *testing.M) { testnet.Main(m.Run) }
 
 // sourcesScript creates an image, a .deb and an .rpm, each with its own version of one program. The
-// program's name needs escaping in both JSON and Python.
+// program's name needs escaping in JSON.
 const sourcesScript = `umask 022
 for name in image deb rpm; do
 	mkdir -p $name/usr/bin
@@ -49,7 +51,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 		}
 	}
 	expect(0, sourcesScript)
-	expect(1, "omen runtime-policy create base image", "keylime_tenant: exit status 1: ", "on the tenant's host")
+	expect(1, "omen runtime-policy create base image", "connect to the verifier: ", "on the tenant's host")
 
 	verifier := must.Get(host.Start("/var/log/keylime/verifier.log", "keylime_verifier"))(t)
 	must.OK(t, verifier.WaitUntil(t.Context(), func(ctx context.Context) error {
@@ -66,4 +68,63 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 
 	digest := func(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(content))) }
 	expect(0, "keylime_tenant -c showruntimepolicy --runtime-policy-name base", digest("image"), digest("deb"), digest("rpm"), "boot_aggregate$")
+
+	expect(2, "omen runtime-policy add base", "expected a source")
+	expect(1, "omen runtime-policy add base --ima-key spec", "not a single certificate")
+	expect(1, "omen runtime-policy check other "+testnet.AgentUUID, "has no runtime policy")
+	expect(0, guideFilesScript)
+	expect(0, guideCommands(t, "docs/keylime.md#allow-programs-that-are-in-no-package"), "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
+
+	t.Log("the timer's script publishes only what the policy allows")
+	must.OK(t, host.WriteFile("/run/omen-updates.sh", must.Get(os.ReadFile("../../dist/updates/omen-updates.sh"))(t), 0o755))
+	expect(0, timerEnvironment+upstreamScript)
+	expect(1, timerEnvironment+"POLICY=base IMAGE=/run/unmounted bash omen-updates.sh", "missing or empty")
+	expect(1, timerEnvironment+"POLICY=other bash omen-updates.sh", "has no runtime policy")
+	expect(0, "test ! -e state/public")
+	expect(0, timerEnvironment+"POLICY=base bash omen-updates.sh", "added 1 digest, 5 in total")
+	expect(0, downloadScript, "tool_1%3a4_all.deb")
+
+	expect(0, guideCommands(t, "docs/keylime.md#remove-old-versions"), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "still run the old versions")
 }
+
+// guideCommands returns the commands in a section of the manual, with paths that the test can write to.
+func guideCommands(t *testing.T, link string) (script string) {
+	t.Helper()
+	for line := range strings.Lines(string(must.Get(mdtest.ReadPage("../../" + link))(t))) {
+		if command, ok := strings.CutPrefix(line, "bao# "); ok {
+			script += command
+		}
+	}
+	return strings.NewReplacer("/mnt/", "/run/", "/srv/", "/run/").Replace(script)
+}
+
+const guideFilesScript = `mkdir -p files/usr/local/bin
+echo hook >files/usr/local/bin/after-renewal
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ima.key -subj /CN=ima -outform DER -out ima.der`
+
+const timerEnvironment = "export IMAGE=/run/image SOURCES=/run/upstream.list GNUPGHOME=/run/key STATE_DIRECTORY=/run/state APT_CONFIG=/run/apt.conf\n"
+
+// upstreamScript creates a signed repository with an update for the image.
+const upstreamScript = `umask 022
+mkdir -p updates state image/var/lib/dpkg image/etc/apt/trusted.gpg.d
+echo 'Dir::Etc::parts "/run/files"; APT::Sandbox::User "root";' >apt.conf
+printf 'Package: tool\nStatus: install ok installed\nVersion: 1\nArchitecture: all\n' >image/var/lib/dpkg/status
+printf update >"deb/usr/bin/l'été"
+sed -i 's/: 2/: 1:4/' deb/DEBIAN/control
+dpkg-deb --build deb updates/tool.deb
+cp updates/tool.deb omen-agent_1_amd64.deb
+mkdir -m 0700 key
+gpg --batch --passphrase '' --quick-generate-key updates@example.test ed25519 sign never
+gpg --export >image/etc/apt/trusted.gpg.d/key.gpg
+echo 'deb copy:/run/updates ./' >upstream.list
+cd updates
+apt-ftparchive packages . >Packages
+apt-ftparchive release . | gpg --clearsign >../InRelease
+mv ../InRelease .`
+
+// downloadScript fetches the update from the published repository, as a host would.
+const downloadScript = timerEnvironment + `mkdir -p image/var/lib/apt/lists/partial image/var/cache/apt/archives/partial
+echo 'deb copy:/run/state/public ./' >image/etc/apt/sources.list
+apt-get -o Dir=/run/image --error-on=any update
+apt-get -o Dir=/run/image download tool
+ls`

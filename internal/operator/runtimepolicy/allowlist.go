@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -33,7 +34,7 @@ type entry struct {
 // An allowlist is a set of entries.
 type allowlist map[entry]bool
 
-// readSources lists the programs in images and package files.
+// readSources lists the programs in images, package files and lists of checksums.
 func readSources(ctx context.Context, sources []string) (allowlist, error) {
 	list := allowlist{}
 	for _, source := range sources {
@@ -64,8 +65,11 @@ func (l allowlist) addSource(ctx context.Context, source string) error {
 		return l.addDeb(ctx, source)
 	case strings.HasPrefix(magic, "\xed\xab\xee\xdb"):
 		return l.addRPM(ctx, source)
+	case checksumsMagic.MatchString(magic):
+		return l.addChecksums(source)
 	}
-	return errhint.Errorf("if this is an image, mount or unpack it, and pass the directory", "not a .deb file, an .rpm file or a directory")
+	return errhint.Errorf("if this is an image, mount or unpack it, and pass the directory. For a single program, pass a file with the output of sha256sum",
+		"not a .deb file, an .rpm file, a list of checksums or a directory")
 }
 
 func readMagic(name string) (string, error) {
@@ -78,9 +82,22 @@ func readMagic(name string) (string, error) {
 	return string(magic), err
 }
 
-// add allows a digest under each of the paths.
+// kernelPattern matches the path of a kernel image, and captures its version.
+var kernelPattern = regexp.MustCompile(`^(?:/boot/vmlinuz-([^/]+)|(?:/usr)?/lib/modules/([^/]+)/vmlinuz)$`)
+
+// kexecNames returns the names under which IMA logs a kernel that kexec loads, or nil for any other
+// file. kexec reads the kernel from /boot, and newer versions pass a copy in memory.
+func kexecNames(name string) []string {
+	match := kernelPattern.FindStringSubmatch(name)
+	if match == nil {
+		return nil
+	}
+	return []string{"/boot/vmlinuz-" + match[1] + match[2], "memfd:kernel"}
+}
+
+// add allows a digest under each of the paths, and a kernel also for kexec.
 func (l allowlist) add(digest string, paths ...string) error {
-	for _, name := range paths {
+	for _, name := range slices.Concat(paths, kexecNames(paths[0])) {
 		name = strings.ReplaceAll(name, " ", "_") // as the kernel does in the IMA log
 		// keylime-policy reads one entry per line, so a line break could smuggle in another entry.
 		if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
@@ -104,7 +121,7 @@ func (l allowlist) addIfProgram(content io.Reader, mode fs.FileMode, paths ...st
 	}
 	isCode := bytes.HasPrefix(head, []byte("\x7fELF")) || bytes.HasPrefix(head, []byte("#!"))
 	isCompressedModule := strings.Contains(path.Base(paths[0]), ".ko.")
-	if mode&0o111 == 0 && !isCode && !isCompressedModule {
+	if mode&0o111 == 0 && !isCode && !isCompressedModule && !kernelPattern.MatchString(paths[0]) {
 		return "", nil
 	}
 	hash := sha256.New()

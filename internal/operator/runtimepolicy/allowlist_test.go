@@ -164,7 +164,7 @@ func FuzzPackageContents(f *testing.F) {
 		_ = list.addTar(strings.NewReader(input), installedPaths)
 		_ = list.addRPMListing(input)
 		text := string(list.encode())
-		if strings.Count(text, "\n") != len(list) || strings.Count(text, "  /") != len(list) || strings.Contains(text, "\r") {
+		if strings.Count(text, "\n") != len(list) || strings.Count(text, "  ") != len(list) || strings.Contains(text, "\r") {
 			t.Errorf("%d entries are encoded as %q", len(list), text)
 		}
 	})

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package runtimepolicy creates and extends Keylime runtime policies for "omen runtime-policy".
+// Package runtimepolicy creates, extends and checks Keylime runtime policies for "omen runtime-policy".
 //
-// The package only lists the programs in trusted images and package files. Keylime's own tools do
-// the rest: keylime-policy builds the policy, and keylime_tenant stores it in the verifier. No
+// The package only lists the programs in trusted images, package files and lists of checksums.
+// keylime-policy builds the policy, and package keylimetenant stores it in the verifier. No
 // digest ever comes from an attested host, because a compromised host would report its own malware.
 //
-// Start reading at [Create] and [Add] in policy.go.
+// Start reading at [Create] and [Add] in policy.go, and at [Check].
 package runtimepolicy

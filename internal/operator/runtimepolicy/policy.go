@@ -4,86 +4,97 @@ package runtimepolicy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
+	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// excludes are regular expressions for the measurements that no list can predict. boot_aggregate
-// differs between hosts and kernels. debconf and mkinitramfs run scripts under random names, in
-// directories that only root can write to; see dist/ima/initramfs-tools.conf.
-const excludes = `boot_aggregate$
-/var/cache/debconf/tmp\.ci/[^/]+\.config\.\w{6}$
-/var/cache/mkinitramfs_\w{6}/scripts/[^/]+/[^/]+$
-`
+// Inputs describes what a policy is to allow.
+type Inputs struct {
+	Sources  []string // .deb files, .rpm files, lists in sha256sum format, and root file systems
+	Excludes []string // regular expressions for the paths that are not checked
+	KeyFiles []string // certificates or public keys for IMA file signatures
+}
 
 // Result describes a stored policy.
 type Result struct {
 	Policy string `json:"policy"`
 	Added  int    `json:"added"` // number of digests that the policy did not have before
 	Total  int    `json:"total"`
+
+	AddedExcludes []string `json:"added_excludes,omitempty"`
+	AddedKeys     int      `json:"added_keys,omitempty"`
+	Warnings      []string `json:"warnings,omitempty"`
 }
 
-// Create stores a new policy in the verifier that allows the programs in sources. A source is a
-// .deb file, an .rpm file, or a directory with a root file system. Create never replaces a policy.
-func Create(ctx context.Context, name string, sources []string) (Result, error) {
+// Create stores a new policy in the verifier. It never replaces a policy.
+func Create(ctx context.Context, name string, in Inputs) (Result, error) {
+	return runChange(ctx, name, in, (*change).create)
+}
+
+// Replace is like [Create], but discards an existing policy with that name.
+func Replace(ctx context.Context, name string, in Inputs) (Result, error) {
+	return runChange(ctx, name, in, (*change).replace)
+}
+
+// Add merges the inputs into a policy in the verifier. The policy keeps its name and its earlier
+// digests, so attestation continues on hosts with either version of a program.
+func Add(ctx context.Context, name string, in Inputs) (Result, error) {
+	return runChange(ctx, name, in, (*change).add)
+}
+
+// A change is one write of a policy.
+type change struct {
+	tenant   *keylimetenant.Tenant
+	name     string
+	keyFiles []string
+	wanted   rules // from the inputs
+
+	existing []byte // JSON of the policy that is overwritten, or nil
+	before   rules  // parsed from existing
+}
+
+func runChange(ctx context.Context, name string, in Inputs, apply func(*change, context.Context) (Result, error)) (Result, error) {
 	if err := checkName(name); err != nil {
 		return Result{}, err
 	}
-	list, err := readSources(ctx, sources)
+	wanted, err := in.read(ctx)
 	if err != nil {
 		return Result{}, err
 	}
-	if len(list) == 0 {
-		return Result{}, errors.New("the sources contain no programs")
-	}
-	inputs := map[string][]byte{"allowlist": list.encode(), "excludelist": []byte(excludes)}
-	if err := store(ctx, "addruntimepolicy", name, inputs, list); err != nil {
+	tenant, err := keylimetenant.Open(ctx)
+	if err != nil {
 		return Result{}, err
 	}
-	return Result{Policy: name, Added: len(list), Total: len(list)}, nil
+	defer tenant.Close()
+	return apply(&change{tenant: tenant, name: name, keyFiles: in.KeyFiles, wanted: wanted}, ctx)
 }
 
-// Add merges the programs in sources into a policy in the verifier. The policy keeps its name and
-// its earlier digests, so attestation continues on hosts with either version of a program.
-func Add(ctx context.Context, name string, sources []string) (Result, error) {
-	if err := checkName(name); err != nil {
-		return Result{}, err
-	}
-	list, err := readSources(ctx, sources)
-	if err != nil {
-		return Result{}, err
-	}
-	lock, err := lockPolicy(name)
-	if err != nil {
-		return Result{}, err
-	}
-	defer lock.Close()
-	base, err := fetchPolicy(ctx, name)
-	if err != nil {
-		return Result{}, err
-	}
-	merged, err := parsePolicy(base)
-	if err != nil {
-		return Result{}, errhint.Errorf(`change it with Keylime's tools, or replace it with a policy from "omen runtime-policy create"`,
-			"cannot extend the runtime policy %q: %w", name, err)
-	}
-	added := list.countMissing(merged)
-	maps.Copy(merged, list)
-	if added > 0 {
-		inputs := map[string][]byte{"allowlist": list.encode(), "base-policy": base}
-		if err := store(ctx, "updateruntimepolicy", name, inputs, merged); err != nil {
-			return Result{}, err
+func (in Inputs) read(ctx context.Context) (r rules, err error) {
+	for _, pattern := range in.Excludes {
+		if err := checkExclude(pattern); err != nil {
+			return r, err
 		}
 	}
-	return Result{Policy: name, Added: added, Total: len(merged)}, nil
+	r.excludes = in.Excludes
+	for _, file := range in.KeyFiles {
+		key, err := readKey(file)
+		if err != nil {
+			return r, fmt.Errorf("read %s: %w", file, err)
+		}
+		r.keys = append(r.keys, string(key))
+	}
+	r.files, err = readSources(ctx, in.Sources)
+	return r, err
 }
 
 func checkName(name string) error {
@@ -93,90 +104,122 @@ func checkName(name string) error {
 	return nil
 }
 
-// store builds a policy from inputs, and stores it with a command of keylime_tenant. It checks that
-// the policy has the wanted entries, both before storing it and afterwards.
-func store(ctx context.Context, command, name string, inputs map[string][]byte, want allowlist) error {
-	dir, err := os.MkdirTemp("", "omen-runtime-policy-")
+func (c *change) create(ctx context.Context) (Result, error) {
+	if len(c.wanted.files) == 0 {
+		return Result{}, errors.New("the sources contain no programs")
+	}
+	c.wanted.excludes = slices.Concat([]string{bootAggregate}, c.wanted.files.neededExcludes(), c.wanted.excludes)
+	return c.result(c.wanted), c.store(ctx, nil, c.wanted)
+}
+
+func (c *change) replace(ctx context.Context) (Result, error) {
+	lock, err := lockPolicy(c.name)
+	if err != nil {
+		return Result{}, err
+	}
+	defer lock.Close()
+	if err := c.loadExisting(ctx); err != nil && !errors.Is(err, keylimetenant.ErrNoPolicy) {
+		return Result{}, err
+	}
+	return c.create(ctx)
+}
+
+func (c *change) add(ctx context.Context) (Result, error) {
+	lock, err := lockPolicy(c.name)
+	if err != nil {
+		return Result{}, err
+	}
+	defer lock.Close()
+	if err := c.loadExisting(ctx); err != nil {
+		return Result{}, err
+	}
+	c.wanted.excludes = slices.Concat(c.before.excludesFor(c.wanted.files), c.wanted.excludes)
+	merged := c.before.merge(c.wanted)
+	if c.before.checkIncludes(c.wanted) == nil {
+		return c.result(merged), nil
+	}
+	return c.result(merged), c.store(ctx, c.existing, merged)
+}
+
+func (c *change) loadExisting(ctx context.Context) (err error) {
+	if c.existing, err = c.tenant.Policy(ctx, c.name); err != nil {
+		return err
+	}
+	if c.before, err = parseEditable(c.existing); err != nil {
+		return errhint.Errorf(`change it with Keylime's tools, or use a new policy from "omen runtime-policy create"`,
+			"cannot change the runtime policy %q: %w", c.name, err)
+	}
+	return nil
+}
+
+func (c *change) result(after rules) Result {
+	r := Result{
+		Policy: c.name, Added: after.files.countMissing(c.before.files), Total: len(after.files),
+		AddedExcludes: subtract(after.excludes, c.before.excludes), AddedKeys: len(subtract(after.keys, c.before.keys)),
+	}
+	if lost := after.checkIncludes(c.before); lost != nil {
+		r.Warnings = []string{fmt.Sprintf("compared with the old policy, %v. Hosts that still run the old versions, or have run them since they booted, will fail attestation. "+
+			"Check each host with: %s", lost, termsafe.Command("omen", "runtime-policy", "check", c.name, "HOST"))}
+	}
+	return r
+}
+
+// store builds a policy from base, which may be nil, and the inputs. It checks that the policy has
+// the expected rules, both before storing it and afterwards.
+func (c *change) store(ctx context.Context, base []byte, expected rules) error {
+	built, err := c.build(ctx, base)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	file, err := build(ctx, dir, inputs)
-	if err != nil {
-		return err
-	}
-	built, err := safefs.ReadFile(file, maxOutputSize)
-	if err != nil {
-		return err
-	}
-	if err := checkAllows(built, want); err != nil {
+	if err := checkAllows(built, expected); err != nil {
 		return fmt.Errorf("check the policy that keylime-policy built: %w", err)
 	}
-	if _, err := runTenant(ctx, command, name, "--runtime-policy", file); err != nil {
+	if err := c.tenant.StorePolicy(ctx, c.name, built, c.existing != nil); err != nil {
 		return err
 	}
-	stored, err := fetchPolicy(ctx, name)
+	stored, err := c.tenant.Policy(ctx, c.name)
 	if err != nil {
 		return err
 	}
-	if err := checkAllows(stored, want); err != nil {
+	if err := checkAllows(stored, expected); err != nil {
 		return errhint.Errorf("another machine may have changed it at the same time: run this command again", "check the stored policy: %w", err)
 	}
 	return nil
 }
 
-// build runs keylime-policy, and returns the path of the policy in dir. inputs maps each option of
-// that tool to the content of the file that the option takes.
-func build(ctx context.Context, dir string, inputs map[string][]byte) (string, error) {
+// build runs keylime-policy, and returns the JSON of the policy.
+func (c *change) build(ctx context.Context, base []byte) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "omen-runtime-policy-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
 	policy := filepath.Join(dir, "policy.json")
 	args := []string{"create", "runtime", "--output", policy}
+	inputs := map[string][]byte{"base-policy": base, "allowlist": c.wanted.files.encode(), "excludelist": []byte(strings.Join(c.wanted.excludes, "\n"))}
 	for option, content := range inputs {
+		if len(content) == 0 {
+			continue
+		}
 		file := filepath.Join(dir, option)
 		if err := os.WriteFile(file, content, 0o600); err != nil {
-			return "", err
+			return nil, err
 		}
 		args = append(args, "--"+option, file)
 	}
-	_, err := runTool(ctx, "keylime-policy", args...)
-	return policy, err
+	for _, file := range c.keyFiles {
+		args = append(args, "--add-ima-signature-verification-key="+file)
+	}
+	if _, err := runTool(ctx, "keylime-policy", args...); err != nil {
+		return nil, err
+	}
+	return safefs.ReadFile(policy, maxOutputSize)
 }
 
-func checkAllows(policy []byte, want allowlist) error {
+func checkAllows(policy []byte, want rules) error {
 	got, err := parsePolicy(policy)
 	if err != nil {
 		return err
 	}
-	if missing := want.countMissing(got); missing > 0 {
-		return fmt.Errorf("it lacks %d of %d digests", missing, len(want))
-	}
-	return nil
-}
-
-// parsePolicy returns the entries of a policy. It rejects a policy of which keylime-policy would
-// silently drop a part.
-func parsePolicy(text []byte) (allowlist, error) {
-	var policy struct {
-		Signatures any                 `json:"signatures"`
-		Digests    map[string][]string `json:"digests"`
-		IMA        struct {
-			DeviceMapper any `json:"dm_policy"`
-		} `json:"ima"`
-	}
-	switch err := json.Unmarshal(text, &policy); {
-	case err != nil:
-		return nil, err
-	case policy.Signatures != nil:
-		return nil, errors.New("it is signed")
-	case policy.IMA.DeviceMapper != nil:
-		return nil, errors.New("it has device-mapper rules, which keylime-policy would drop")
-	case len(policy.Digests) == 0:
-		return nil, errors.New("it lists no files")
-	}
-	list := allowlist{}
-	for path, digests := range policy.Digests {
-		for _, digest := range digests {
-			list[entry{path: path, digest: digest}] = true
-		}
-	}
-	return list, nil
+	return got.checkIncludes(want)
 }

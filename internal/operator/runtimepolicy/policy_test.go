@@ -3,9 +3,11 @@
 package runtimepolicy
 
 import (
+	"context"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -17,35 +19,61 @@ func TestParsePolicyRejectsWhatMergingWouldLose(t *testing.T) {
 		`{"digests": {}}`: "no files",
 		`{"digests": `:    "unexpected end",
 	} {
-		if _, err := parsePolicy([]byte(policy)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseEditable([]byte(policy)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", policy, err, want)
 		}
 	}
 }
 
-func TestAddRefusesConcurrentChange(t *testing.T) {
+func TestConcurrentChangeIsRefused(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
-	t.Setenv("PATH", t.TempDir())
 	lock := must.Get(lockPolicy("base"))(t)
-	if _, err := Add(t.Context(), "base", nil); err == nil || !strings.Contains(err.Error(), "another command") {
-		t.Errorf("with the lock held: %v", err)
+	c := &change{name: "base"}
+	for _, apply := range []func(context.Context) (Result, error){c.add, c.replace} {
+		if _, err := apply(t.Context()); err == nil || !strings.Contains(err.Error(), "another command") {
+			t.Errorf("with the lock held: %v", err)
+		}
 	}
 	must.OK(t, lock.Close())
-	if _, err := Add(t.Context(), "base", nil); err == nil || !strings.Contains(err.Error(), "keylime_tenant is not in PATH") {
-		t.Errorf("with the lock released: %v", err)
+	must.OK(t, must.Get(lockPolicy("base"))(t).Close())
+}
+
+func TestExclusionsAvoidPublicDirectories(t *testing.T) {
+	for _, pattern := range []string{"", ".*", "/", "^/tmp/x", "/var/tmp/dracut", "/var/.*", "/opt/a|/tmp/b", "(?i)/TMP/", "memfd:x", "/opt/a\n/tmp/", " /tmp/", "/opt)|(/tmp"} {
+		if _, err := (Inputs{Excludes: []string{pattern}}).read(t.Context()); err == nil {
+			t.Errorf("%q is accepted", pattern)
+		}
+	}
+	for _, pattern := range append(slices.Collect(maps.Values(toolExcludes)), bootAggregate, `^/root/\.ansible/tmp/`) {
+		must.OK(t, checkExclude(pattern))
 	}
 }
 
-func FuzzExtractPolicy(f *testing.F) {
-	f.Add("{\"digests\": {\"/it's\u00a0é\": [\"00\"]},\n\"excludes\": [\"\\\\.\"]}")
-	f.Add(`'runtime_policy': '\x`)
-	pythonEscapes := strings.NewReplacer(`\`, `\\`, `'`, `\'`, "\n", `\n`, "\u00a0", `\xa0`)
-	f.Fuzz(func(t *testing.T, text string) {
-		_, _ = extractPolicy(text)
-		_, _ = parsePolicy([]byte(text))
-		got, err := extractPolicy("{'runtime_policy': '" + pythonEscapes.Replace(text) + "'}")
-		if utf8.ValidString(text) && (err != nil || string(got) != text) {
-			t.Errorf("got %q, %v, want %q", got, err, text)
+func TestOnlyNeededExclusionsAreAdded(t *testing.T) {
+	files := allowlist{{path: "/usr/bin/dracut"}: true, {path: "/usr/bin/ls"}: true}
+	if got := (rules{excludes: []string{bootAggregate}}).excludesFor(files); !slices.Equal(got, []string{toolExcludes["/usr/bin/dracut"]}) {
+		t.Errorf("Omen's policy gains %q", got)
+	}
+	if got := (rules{}).excludesFor(files); got != nil {
+		t.Errorf("another tool's policy gains %q", got)
+	}
+}
+
+func TestKernelsAreAllowedForKexec(t *testing.T) {
+	deb, rpm := allowlist{}, allowlist{}
+	digest := must.Get(deb.addIfProgram(strings.NewReader("MZ"), 0o644, "/boot/vmlinuz-6.1"))(t)
+	must.OK(t, rpm.addRPMListing("8\n-rw-r--r-- "+digest+" '/lib/modules/6.1/vmlinuz'\n"))
+	for _, list := range []allowlist{deb, rpm} {
+		if !list[entry{"memfd:kernel", digest}] || !list[entry{"/boot/vmlinuz-6.1", digest}] {
+			t.Errorf("got:\n%s", list.encode())
 		}
-	})
+	}
+}
+
+func TestChecksumListIsParsedStrictly(t *testing.T) {
+	file, digest := t.TempDir()+"/list", strings.Repeat("a", 64)
+	for line, want := range map[string]string{digest + "  hook": "not an absolute path", digest[:40] + "  /hook": "line 2 is not", digest + "  /a\rb": "cannot hold"} {
+		writeFile(t, file, digest+" */good\r\n"+line, 0o644)
+		wantError(t, file, want)
+	}
 }

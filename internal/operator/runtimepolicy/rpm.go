@@ -44,7 +44,7 @@ func (l allowlist) addRPMListing(listing string) error {
 		}
 		mode, digest := fields[1], fields[2]
 		name := strings.ReplaceAll(fields[3], `'\''`, "'")
-		isProgram := strings.ContainsAny(mode[1:], "xs") || libraryPattern.MatchString(path.Base(name))
+		isProgram := strings.ContainsAny(mode[1:], "xs") || libraryPattern.MatchString(path.Base(name)) || kernelPattern.MatchString(name)
 		if mode[0] != '-' || digest == "" || !isProgram { // a ghost file has no digest
 			continue
 		}
