@@ -113,7 +113,7 @@ func TestProblemsRaiseAlarmsWithoutQuarantine(t *testing.T) {
 	t.Log("the host runs an unknown file")
 	c.violatePolicy()
 	checkEqual(t, c.poll(1), "warning attestation: Keylime does not attest auth (failing)")
-	checkContains(t, c.runLogHint(), "/tmp/miner")
+	checkContains(t, c.runCheckHint(), `unlisted  "/tmp/miner"`)
 
 	t.Log("the host runs a changed file")
 	digest := sha256.Sum256([]byte("the content of /tmp/miner"))
@@ -121,16 +121,17 @@ func TestProblemsRaiseAlarmsWithoutQuarantine(t *testing.T) {
 	must.OK(t, c.Spire.StoreRuntimePolicy(ctx, "outdated", []byte(policy)))
 	c.setAttestConfig("outdated", testnet.AuthIP, true)
 	c.waitUntilShown("failing", "runtime_policy_hash")
-	checkContains(t, c.runLogHint(), "Hashes for file /tmp/miner")
+	checkContains(t, c.runCheckHint(), `changed  "/tmp/miner"`)
 	c.poll(5)
 	c.checkHostState("auth", "active")
 }
 
-// runLogHint runs the hint's command on the verifier's log file, because the host has no journal.
-func (c *controllerEnv) runLogHint() string {
+// runCheckHint runs the hint's command with the agent's UUID, because the host has no operator's token.
+func (c *controllerEnv) runCheckHint() string {
 	c.t.Helper()
-	command := strings.Replace(c.shown().Command, "journalctl --unit keylime_verifier --grep", "grep -E", 1)
-	return must.Get(c.Spire.MustRun(c.ctx, "sh", "-c", command+" /var/log/keylime/verifier.log"))(c.t).Stdout
+	command := strings.TrimSuffix(c.shown().Command, "auth") + testnet.AgentUUID
+	result := must.Get(c.Spire.Run(c.ctx, "sh", "-c", c.Network.Tools.Bin+"/"+command))(c.t)
+	return result.Stdout + result.Stderr
 }
 
 func TestNewPolicyStopsAtFailingHost(t *testing.T) {

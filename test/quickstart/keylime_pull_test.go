@@ -93,7 +93,7 @@ func (e *keylimeEnv) quarantineAndRecover(n keylimeNode, uuid string) {
 	e.waitForHostState(n, "quarantined")
 	e.expect(10, "omen status", "^node1 .* failing", "omen enable node1")
 	e.expect(0, "omen host node1", `^Keylime +failing`)
-	e.expect(0, `eval "$(omen host node1 | grep -o 'journalctl .*')"`, "not found in allowlist: /")
+	e.expect(10, `eval "$(omen host node1 | grep -o -m1 'omen runtime-policy check .*')"`, `^unlisted +"/`)
 	n.expect(3, "omen-agent report", "host-disabled")
 
 	n.powerOff()

@@ -221,9 +221,16 @@ func (e attestationExplainer) explainFailure(a *Attestation) {
 	default:
 		a.setHint(repairHint+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
 	}
-	if e.Status.Violation {
-		a.setHint(strings.TrimSuffix(a.Hint, ".")+" ("+a.Command+"). On the verifier's host, this command shows the offending file or PCR.", violationLogCommand())
+	if !e.Status.Violation {
+		return
 	}
+	recovery := strings.TrimSuffix(a.Hint, ".") + " (" + a.Command + "). "
+	// In push mode, Keylime does not report which kind of policy was violated.
+	if e.Status.Policy != "" && (e.Status.Push || strings.Contains(e.Status.Reason, "ima.validation.")) {
+		a.setHint(recovery+"On the tenant's host, this command lists every file that the policy lacks.", termsafe.Command("omen", "runtime-policy", "check", e.Status.Policy, e.host))
+		return
+	}
+	a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", violationLogCommand())
 }
 
 // violationLogCommand returns a command that shows the verifier's messages about unknown files,

@@ -36,6 +36,7 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	d.needsLogin = h.Boot == BootSigned && boot.NeedsLogin && record.Report != nil // older agents log in only to renew
 	c.planSSH(d, h, record, c.collectDrift(d, h, record))
 	c.planSettings(d, h, record.LastReport())
+	c.warnAboutHooks(d, h, record.LastReport())
 	c.describeServices(d, h, record)
 	c.explainCustomProfiles(d, h)
 	c.describeNewTrust(d, h, record.LastReport())
