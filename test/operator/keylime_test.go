@@ -96,6 +96,14 @@ func TestApplyCorrectsDriftButKeepsViolation(t *testing.T) {
 	f.omen("apply -y --no-ssh --wait 1s node").expect(10, "clear the failed attestation", "the host fails attestation")
 }
 
+func TestPolicyCheckFindsAgentByHostName(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
+	// The invalid policy name stops the command after the lookup, before it contacts a verifier.
+	runOmenLine(t, "runtime-policy check ../base node").expect(1, "not a policy name")
+	runOmenLine(t, "runtime-policy check ../base tenant").expect(1, "found no Keylime agent")
+}
+
 func TestOperatorEndsSuspensionOfQuarantines(t *testing.T) {
 	f := newKeylimeFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
