@@ -67,6 +67,7 @@ var ruleHints = map[attest.Rule]string{
 		"\"bao read auth/tpm/verdict/<host>\". If the change was intended, accept it with: omen baseline promote <host>",
 	attest.RulePCRDigest: "the PCR values do not match the TPM's quote. Check for a proxy or device between omen-agent and the TPM",
 	attest.RuleEventLog: "the boot policy needs an event log that matches the TPM's measurements. Check that Secure Boot is on, and that event_log in [tpm] names the complete log of this boot." +
+		" The boot policy does not see kexec, so reboot fully after a kexec." +
 		" To see the reason, an operator can run \"omen host <host>\" or: bao read auth/tpm/verdict/<host>",
 	attest.RuleEventLogNeeded: "OpenBao keeps requesting the event log. See OpenBao's log for the reason",
 	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. If you reverted a virtual machine to a " +

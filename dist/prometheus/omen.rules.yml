@@ -113,7 +113,8 @@ groups:
           summary: "The clocks of {{ $labels.instance }} and OpenBao are {{ $value | humanizeDuration }} apart"
           runbook: docs/reference/metrics.md#omenclock
       # The TPM is in lockout, or has counted 80% of the failed authorizations that cause a lockout.
-      # The keys of omen-agent are not affected. Find the program that uses a wrong TPM password.
+      # Power cuts and wrong TPM passwords both count. A lockout stops Keylime's attestation, but does
+      # not affect the keys of omen-agent.
       # The TPM recovers over time, and `tpm2_getcap properties-variable` shows its counters.
       - alert: OmenTPMLockout
         expr: omen_tpm_locked_out == 1 or (omen_tpm_lockout_failures >= 0.8 * omen_tpm_lockout_failures_max and omen_tpm_lockout_failures_max > 0)
