@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	checksumsMagic = regexp.MustCompile(`^[0-9a-f]{8}$`)
-	checksumLine   = regexp.MustCompile(`^([0-9a-f]{64}) [ *](.+)$`)
+	checksumsMagic = regexp.MustCompile(`^\x{feff}?\s*(#[^!]|[0-9a-fA-F]+$)`)
+	checksumLine   = regexp.MustCompile(`^([0-9a-fA-F]{64}) [ *](.+)$`)
 )
 
 // addChecksums allows every file in the output of sha256sum.
@@ -22,16 +22,17 @@ func (l allowlist) addChecksums(file string) error {
 	if err != nil {
 		return err
 	}
-	for index, line := range strings.Split(string(text), "\n") {
-		line = strings.TrimSuffix(line, "\r")
-		if line == "" {
+	for index, line := range strings.Split(strings.TrimPrefix(string(text), "\ufeff"), "\n") {
+		line = strings.TrimSpace(line)
+		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		fields := checksumLine.FindStringSubmatch(line)
 		if fields == nil {
 			return fmt.Errorf("line %d is not in the format of sha256sum", index+1)
 		}
-		digest, name := fields[1], fields[2]
+		digest := strings.ToLower(fields[1])
+		name := fields[2]
 		switch {
 		case strings.HasPrefix(name, "/"):
 			err = l.add(digest, installedPaths(name)...)
