@@ -32,7 +32,8 @@ It also shows what "omen status" finds about the host.`
 
 // Run prints the details of one host.
 func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
-	output := hostOutput{HostDetail: snapshot.DescribeHost(bao, c.Name)}
+	alwaysSearch := s.cli.Output == "json" // scripts rely on issued_not_installed
+	output := hostOutput{HostDetail: snapshot.DescribeHost(bao, c.Name, alwaysSearch)}
 	if err := bao.Err(); err != nil {
 		return err
 	}

@@ -127,7 +127,7 @@ func TestDescribeHostLifecycle(t *testing.T) {
 	web := f.Enrol("web", "nginx", "web.example.test")
 	checkNextSteps := func(want string) *snapshot.HostDetail {
 		t.Helper()
-		d := snapshot.DescribeHost(bao, "web")
+		d := snapshot.DescribeHost(bao, "web", false)
 		must.OK(t, bao.Err())
 		findings := health.Assess(snapshot.ForHosts(bao, []*snapshot.Host{&d.Host}, nil), nil).About("web")
 		// This fleet has neither a join document nor reports, so some checks never run after a login.

@@ -19,7 +19,7 @@ func TestRevokeWithManyNames(t *testing.T) {
 	}
 	f.Enrol("web2", "nginx", names("web2")...).Login()
 	f.Enrol("web1", "nginx", names("web1")...).Renew(fleettest.PKIPath, "web1.nginx", names("web1")...)
-	if c := snapshot.DescribeHost(bao, "web2").Certificates[0]; c.MayBeValid() {
+	if c := snapshot.DescribeHost(bao, "web2", false).Certificates[0]; c.MayBeValid() {
 		t.Errorf("web2 has %+v", c)
 	}
 	if r, err := revokeHost(bao, "web1"); err != nil || len(r.Revoked) != 1 {

@@ -89,7 +89,7 @@ func joinWeb(t *testing.T, f *fleettest.Fleet, bao *openbao.Client, others strin
 }
 
 func findingsAboutWeb(bao *openbao.Client, file *fleet.Fleet) []*health.Finding {
-	d := snapshot.DescribeHost(bao, "web")
+	d := snapshot.DescribeHost(bao, "web", false)
 	return health.Assess(snapshot.ForHosts(bao, []*snapshot.Host{&d.Host}, file), file).About("web")
 }
 

@@ -53,6 +53,8 @@ func TestCommandsShowHostReports(t *testing.T) {
 	runOmen(t, "", "host", "web").expect(0, "serial number "+first+`, not in use \(a newer one is issued but not installed\)`, "omen-agent status")
 
 	hostReport.Alarms = nil
+	sendReport(first, report.Served)
+	runOmen(t, "", "host", "--json", "web").expect(0, `"issued_not_installed": ?"`+second)
 	sendReport(second, report.Served)
 	runOmen(t, "", "plan", "-f", file).expect(0, "^nothing to do", "! old  the host is quarantined")
 	runOmen(t, "", "hosts", "--problems", "web").expect(0, "^$")

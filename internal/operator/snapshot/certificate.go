@@ -98,7 +98,7 @@ func LoadCertificates(bao *openbao.Client, hosts []*Host) {
 func (s selection) loadCertificates(bao *openbao.Client, hosts []*Host) {
 	index := newRoleIndex(hosts, s.readRoles(bao, bao.PKIMounts))
 	dropStaleRoles(bao, hosts)
-	if !s.readsByName() || slices.ContainsFunc(hosts, (*Host).needsSearch) {
+	if s.alwaysSearch || !s.readsByName() || slices.ContainsFunc(hosts, (*Host).needsSearch) {
 		for _, mount := range index.mounts {
 			for _, issued := range bao.ValidCertificates(mount) {
 				index.assign(issued)

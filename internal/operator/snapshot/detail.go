@@ -16,12 +16,16 @@ type HostDetail struct {
 	NextSteps []string               `json:"next"` // the caller derives them from the findings
 }
 
-// DescribeHost reads the record, certificates, boot verdicts and alarms of one host.
-func DescribeHost(bao *openbao.Client, name string) *HostDetail {
+// DescribeHost reads the record, certificates, boot verdicts and alarms of one host. With
+// alwaysSearch, it finds [Certificate.UninstalledSerial] even if no renewal has failed, as after a rollback.
+// The cost of that search grows with the fleet.
+func DescribeHost(bao *openbao.Client, name string, alwaysSearch bool) *HostDetail {
 	h := RequireHost(bao, name)
 	d := &HostDetail{Host: Host{Host: h}, Boots: bao.BootVerdicts(name), Alarms: bao.Alarms(h)}
 	hosts := []*Host{&d.Host}
-	selectHosts(hosts).loadCertificates(bao, hosts)
+	selected := selectHosts(hosts)
+	selected.alwaysSearch = alwaysSearch
+	selected.loadCertificates(bao, hosts)
 	AddAttestations(bao, hosts)
 	return d
 }

@@ -14,8 +14,9 @@ const maxReadsByName = 16
 
 // A selection names the hosts whose objects are read.
 type selection struct {
-	names   []string
-	isFleet bool // whether to use OpenBao's lists even for a few hosts
+	names        []string
+	isFleet      bool // whether to use OpenBao's lists even for a few hosts
+	alwaysSearch bool // whether to search the certificate store even if the reports suffice
 }
 
 func selectHosts(hosts []*Host) (s selection) {
