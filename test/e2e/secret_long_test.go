@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -172,8 +173,9 @@ func (h *secretHost) checkReloads(t *testing.T, want string) {
 func (h *secretHost) checkReportedStates(t *testing.T, restic, wifi string, wantAlarm bool) {
 	t.Helper()
 	text := string(must.Get(json.Marshal(h.env.baoRead(h.ctx, t, "auth/tpm/host/"+h.Name)))(t))
-	want := fmt.Sprintf(`[{"name":"restic","state":%q},{"name":"wifi","state":%q}]`, restic, wifi)
-	if !strings.Contains(text, want) || strings.Contains(text, `"kind":"secret"`) != wantAlarm {
+	const entry = `\{"name":%q,("observed":"installed",)?"state":%q\}`
+	want := regexp.MustCompile(fmt.Sprintf(`\[`+entry+`,`+entry+`\]`, "restic", restic, "wifi", wifi))
+	if !want.MatchString(text) || strings.Contains(text, `"kind":"secret"`) != wantAlarm {
 		t.Errorf("OpenBao has %s", text)
 	}
 }
