@@ -54,6 +54,7 @@ type backend struct {
 
 	writeTimeout time.Duration
 
+	backlog       backlogDetector
 	loginLimiter  limiter // limits concurrent challenges and logins
 	reportLimiter limiter // limits concurrent host reports
 

@@ -64,6 +64,7 @@ func (b *backend) recordLogin(a *admission, p proof) {
 		unixTime: b.wallClock().Unix(), clock: p.quote.Clock, resetCount: p.quote.ResetCount, restartCount: p.quote.RestartCount,
 		admittedAt: b.challenges.now(),
 	})
+	b.backlog.recordLogin(a.tpmID, p.challenge.issuedAt, b.challenges.now())
 	b.stats.countLogin()
 	b.stats.countWouldRefuse(p.request.Role, a.failedMonitorChecks)
 }

@@ -97,7 +97,8 @@ func (l *limiter) cancelWait(queue *list.List, waiter *list.Element) {
 }
 
 // waitForSlot queues a challenge or login request, and returns errors in the form that the client
-// gets. It defers a challenge request that has waited too long, but never a login.
+// gets. It defers a challenge request that has waited too long or would add to a backlog, but never
+// a login.
 //
 // Only requests in progress hold a slot, so unanswered challenges delay no other host.
 func (b *backend) waitForSlot(ctx context.Context, req *logical.Request) (release func(), err error) {
@@ -107,6 +108,9 @@ func (b *backend) waitForSlot(ctx context.Context, req *logical.Request) (releas
 	isLogin := req.Path == loginPath
 	queueCtx := ctx
 	if !isLogin {
+		if b.backlog.hasBacklog(b.challenges.now()) {
+			return nil, b.deferChallenge()
+		}
 		var cancel context.CancelFunc
 		queueCtx, cancel = context.WithTimeout(ctx, overload.MaxWait)
 		defer cancel()
@@ -118,7 +122,11 @@ func (b *backend) waitForSlot(ctx context.Context, req *logical.Request) (releas
 	case ctx.Err() != nil:
 		return nil, b.clientError(req, err)
 	default:
-		b.stats.countDeferral()
-		return nil, logical.CodedError(http.StatusTooManyRequests, overload.Message)
+		return nil, b.deferChallenge()
 	}
+}
+
+func (b *backend) deferChallenge() error {
+	b.stats.countDeferral()
+	return logical.CodedError(http.StatusTooManyRequests, overload.Message)
 }
