@@ -65,8 +65,8 @@ func (h *debianHost) wantVerdict(isHealthy bool) {
 	h.mustRun("! omen-agent doctor --check served --check secrets")
 }
 
-// TestServiceFaultsReachEveryView stops and crashes the services of one host: with and without a deploy
-// hook, alone and together, and before and after a renewal.
+// TestServiceFaultsReachEveryView stops and crashes the services of one host, and checks their states
+// before and after a renewal. It then repeats those steps with a deploy hook.
 func TestServiceFaultsReachEveryView(t *testing.T) {
 	runtime.LockOSThread() // the container is killed when this thread exits
 	createBridge(t)

@@ -50,7 +50,7 @@ type Reason struct {
 type Plan struct {
 	At      time.Time
 	Reasons []Reason
-	// Slack is how long a renewal that is already due can safely wait. It is 0 if the renewal is urgent.
+	// Slack is the longest safe delay for a renewal that is already due. It is 0 if the renewal is urgent.
 	Slack time.Duration
 }
 

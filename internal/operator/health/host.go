@@ -59,7 +59,7 @@ func (c *checker) checkHost(h *host) {
 	c.checkLastSeen(h)
 }
 
-// enableHint says what has to happen before a blocked host is enabled.
+// enableHint returns the steps to take before enabling a blocked host.
 func (h *host) enableHint() string {
 	switch {
 	case h.Keylime != nil && h.Keylime.State == keylimestate.Failing:

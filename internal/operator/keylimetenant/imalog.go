@@ -41,7 +41,8 @@ func (t *Tenant) IMALog(ctx context.Context, uuid string) (Log, error) {
 		return Log{}, fmt.Errorf("read the Keylime agent's registration: %w", err)
 	}
 	if agent.IP != "" { // the registered address may be Keylime's default
-		registration.IP, registration.Port = agent.IP, agent.Port
+		registration.IP = agent.IP
+		registration.Port = agent.Port
 	}
 	var quote struct {
 		Entries string `json:"ima_measurement_list"`

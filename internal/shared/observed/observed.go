@@ -4,7 +4,7 @@
 // prints.
 package observed
 
-// State is what a host has observed of the service that uses a certificate or a secret. It is empty if
+// State is the observed condition of the service that uses a certificate or a secret. It is empty if
 // nothing is installed, or if omen-agent or the plugin is too old to report it.
 type State string
 
