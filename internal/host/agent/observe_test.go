@@ -247,6 +247,9 @@ func TestUnprobeableServiceRaisesAlarm(t *testing.T) {
 	}) {
 		t.Errorf("%+v\n%s", alarms, logOutput)
 	}
+	if got := f.buildReport(&observer.states[0]).Certificates[0].Observed; got != "unknown" {
+		t.Errorf("the certificate is reported as %q", got)
+	}
 }
 
 // mustReconcile runs a reconcile pass, and fails the test on an error.
