@@ -14,7 +14,7 @@ func TestKeylimeAndQuarantineGuides(t *testing.T) {
 	e.WriteFile("/mnt/image/usr/bin/true", fileContent("/usr/bin/true"))
 	e.mustRun("chmod +x /mnt/image/usr/bin/true")
 	// A container must not load an IMA policy into this machine's kernel. The VM tests load it.
-	n.mustRun("mount -t tmpfs kernel /sys/kernel && mkdir -p /sys/kernel/security/ima")
+	n.mustRun("systemctl mask omen-ima-policy.service")
 	e.runPage(n, page{path: "docs/keylime.md#set-up-keylime-with-omen", events: map[string]func(*pageRun){
 		"reboot": func(*pageRun) {
 			n.powerOff()

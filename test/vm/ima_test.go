@@ -21,19 +21,19 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// imaInitScript runs a command as the VM's first process, and then starts systemd, which loads
-// /etc/ima/ima-policy.
+// imaInitScript runs a command as the VM's first process, and then starts systemd.
 const imaInitScript = `#!/bin/sh
-mount -t sysfs sysfs /sys
-mount -t securityfs securityfs /sys/kernel/security
 %s
-test -e /etc/ima/ima-policy && echo "result: installed"
-/bin/true
-grep -q /bin/true /sys/kernel/security/ima/ascii_runtime_measurements && echo "result: measuring"
-exec /lib/systemd/systemd
+exec /lib/systemd/systemd --unit=result.service
 `
 
-var imaResultPattern = regexp.MustCompile(`result: \w+|Freezing execution|Welcome to`)
+// imaResultUnit runs late in the boot, and reports whether the kernel measures programs.
+const imaResultUnit = `[Service]
+StandardOutput=tty
+ExecStart=/bin/sh -c '/bin/true; grep -q /bin/true /sys/kernel/security/ima/ascii_runtime_measurements && echo "result: measuring" || echo "result: booted"'
+`
+
+var imaResultPattern = regexp.MustCompile(`result: measuring|result: booted|Freezing execution`)
 
 func TestIMAHintNeverStopsBoot(t *testing.T) {
 	// With this option, Debian's kernel demands a signed policy, as RHEL's does under Secure Boot.
@@ -42,29 +42,29 @@ func TestIMAHintNeverStopsBoot(t *testing.T) {
 	check := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == "keylime-ima" })]
 	_, hint, _ := strings.Cut(check.Hint, "\n")
 	for _, tc := range []struct {
-		name, kernelOption, command string
-		want                        []string
+		name, kernelOption, command, want string
 	}{
-		{"ordinary kernel", "", hint, []string{"result: installed", "result: measuring", "Welcome to"}},
-		{"strict kernel", strict, hint, []string{"Welcome to"}},
-		{"strict kernel without the hint", strict, "cp -r /usr/share/omen-agent/ima /etc", []string{"result: installed", "Freezing execution"}},
+		{"ordinary kernel", "", hint, "result: measuring"},
+		{"strict kernel", strict, hint, "result: booted"},
+		{"strict kernel without the hint", strict, "cp -r /usr/share/omen-agent/ima /etc", "Freezing execution"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			vm := startWithInit(t, fmt.Sprintf(imaInitScript, tc.command), tc.kernelOption)
-			var got []string
+			var got string
 			wait.For(t, guestTimeout, "systemd to start or freeze", func() bool {
 				must.OK(t, vm.fatalError())
-				got = imaResultPattern.FindAllString(vm.tail("console"), -1)
-				return slices.Contains(got, "Welcome to") || slices.Contains(got, "Freezing execution")
+				got = imaResultPattern.FindString(vm.tail("console"))
+				return got != ""
 			})
-			if !slices.Equal(got, tc.want) {
+			if got != tc.want {
 				t.Errorf("got %q, want %q:\n%s", got, tc.want, vm.tail("console"))
 			}
 		})
 	}
 }
 
-// startWithInit starts a VM that has Omen's IMA policy in /usr/share, with script as its first process.
+// startWithInit starts a VM that has Omen's IMA policy in /usr/share, and the unit that loads it.
+// The script is the VM's first process.
 func startWithInit(t *testing.T, script, kernelOption string) *virtualMachine {
 	t.Helper()
 	ctx := t.Context()
@@ -74,6 +74,10 @@ func startWithInit(t *testing.T, script, kernelOption string) *virtualMachine {
 	must.OK(t, root.Unpack(ctx, module, "debian-vm.tar"))
 	policy := must.Get(os.ReadFile(filepath.Join(module, "dist/ima/ima-policy")))(t)
 	must.OK(t, root.WriteFile("/usr/share/omen-agent/ima/ima-policy", string(policy)))
+	unit := must.Get(os.ReadFile(filepath.Join(module, "dist/systemd/omen-ima-policy.service")))(t)
+	must.OK(t, root.WriteFile("/etc/systemd/system/omen-ima-policy.service", string(unit)))
+	must.OK(t, root.Chroot(ctx, "systemctl", "add-wants", "sysinit.target", "omen-ima-policy.service"))
+	must.OK(t, root.WriteFile("/etc/systemd/system/result.service", imaResultUnit))
 	must.OK(t, root.WriteFile("/init", script))
 	must.OK(t, root.Chroot(ctx, "chmod", "0755", "/init"))
 

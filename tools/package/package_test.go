@@ -170,6 +170,7 @@ func (b builder) testContents(t *testing.T) {
 		"/usr/share/man/man7/omen-agent.7.gz", "/usr/lib/systemd/system/omen-agent-join.service",
 		"/usr/share/bash-completion/completions/omen-agent", "/usr/share/fish/vendor_completions.d/omen-agent.fish",
 		"/usr/lib/udev/rules.d/60-omen-agent.rules", "/usr/share/doc/omen-agent/examples/agent.toml", "/etc/omen-agent",
+		"/usr/lib/systemd/system/omen-ima-policy.service", "/usr/lib/systemd/system/sysinit.target.wants/omen-ima-policy.service",
 		"/usr/share/omen-agent/ima/ima-policy", "/usr/share/omen-agent/ima/initramfs-tools.conf", "/usr/share/omen-agent/ima/dracut.conf",
 	}
 	for _, arch := range architectures {

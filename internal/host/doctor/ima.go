@@ -7,36 +7,48 @@ import (
 	"io/fs"
 	"os"
 
+	"golang.org/x/sys/unix"
+
 	"funlab.casa/omen/install"
 )
 
 const (
 	defaultIMALog = "/sys/kernel/security/ima/ascii_runtime_measurements"
 
-	// imaPolicyHint loads the policy before it installs it, because systemd stops the boot if the
-	// kernel refuses /etc/ima/ima-policy. The command passes the rules instead of the path. A kernel that
-	// demands a signature could accept a signed original, and then refuse the unsigned copy.
-	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot. " +
-		"If this command fails, do not copy the file yourself, because a policy that the kernel refuses stops the boot. " +
-		"For the same reason, delete /etc/ima/ima-policy before you turn on Secure Boot. " +
-		"If the kernel demands a signed policy, follow your distribution's steps for signing it. " +
-		"If another policy is loaded, move it away and reboot first:\n" +
-		"cat /usr/share/omen-agent/ima/ima-policy >/sys/kernel/security/ima/policy && " +
-		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy /etc/ima/ima-policy"
+	// omen-ima-policy.service loads omenIMAPolicy, and the boot continues if the kernel refuses it.
+	omenIMAPolicy = "/etc/ima/omen-policy"
+	// systemd loads systemdIMAPolicy, and stops the boot if the kernel refuses it.
+	systemdIMAPolicy = "/etc/ima/ima-policy"
+
+	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot:\n" +
+		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy " + omenIMAPolicy
+	unloadedIMAPolicyHint = "reboot, if you have not done so since you installed the file. " +
+		"Under Secure Boot, the kernels of RHEL, Fedora and openSUSE refuse an unsigned policy: " +
+		`see "Sign the IMA policy" in docs/reference/keylime.md. This shows the last attempt to load it:` + "\n" +
+		"journalctl --boot --no-pager --unit omen-ima-policy.service"
+	riskyIMAPolicyHint = "let omen-ima-policy.service load the file instead. It runs a little later, but never stops the boot:\n" +
+		"mv " + systemdIMAPolicy + " " + omenIMAPolicy
+	imaHashHint = "add ima_hash=sha256 to the kernel's command line, and reboot. " +
+		`If the host has boot = "signed", first add that option to its boot_options in fleet.toml. ` +
+		`With boot = "enforce", accept the new boot state afterwards`
 )
 
 func imaChecks() []Check {
 	return []Check{{
 		Name: "keylime-ima", Area: AreaService, needsRoot: true, run: withKeylimeAgent(checkIMA),
-		Description: "On a host with a Keylime agent, the kernel's IMA policy measures programs, and does not measure the files that change at each renewal.",
+		Description: "On a host with a Keylime agent, the kernel's IMA policy measures programs with SHA-256, does not measure the files that change at each renewal, and cannot stop the boot.",
 		Hint:        imaPolicyHint,
 	}}
 }
 
-// checkIMA infers the IMA policy from the log, because many kernels do not reveal their policy. Its
-// findings are warnings, because the host cannot know whether the verifier has a runtime policy for
-// it, or what that policy excludes.
+// checkIMA reports only warnings, because the host cannot know whether the verifier has a runtime
+// policy for it, or what that policy excludes.
 func checkIMA(env *checkEnv, agent *install.AgentSurvey) []Result {
+	return append(checkIMALog(env, agent), checkSystemdIMAPolicy(env)...)
+}
+
+// checkIMALog infers the IMA policy from the log, because many kernels do not reveal their policy.
+func checkIMALog(env *checkEnv, agent *install.AgentSurvey) []Result {
 	path := agent.Settings.Get("ima_ml_path", "")
 	if path == "" || path == "default" {
 		path = defaultIMALog
@@ -57,7 +69,52 @@ func checkIMA(env *checkEnv, agent *install.AgentSurvey) []Result {
 		return warningResult("", "remove ima_policy=tcb from the kernel's command line, "+imaPolicyHint,
 			"IMA measures omen-agent's changing files, such as %q, so each renewal violates a runtime policy that does not exclude them", summary.changingFile)
 	case !summary.hasPrograms:
-		return warningResult("", "", "IMA measures no programs, so Keylime cannot check what this host runs")
+		return explainMissingPrograms(env)
+	case summary.otherHash != "":
+		return warningResult("", imaHashHint, "IMA measures programs with %q, but a runtime policy from Omen lists SHA-256 digests", summary.otherHash)
 	}
 	return okResult("", "IMA measures programs, and none of omen-agent's changing files")
+}
+
+// explainMissingPrograms distinguishes a missing policy from a policy that the kernel has not loaded.
+func explainMissingPrograms(env *checkEnv) []Result {
+	_, err := os.Stat(env.hostPath(omenIMAPolicy))
+	if errors.Is(err, fs.ErrNotExist) {
+		return warningResult("", "", "IMA measures no programs, so Keylime cannot check what this host runs")
+	}
+	if err != nil {
+		return unreadableResult(omenIMAPolicy, err)
+	}
+	return warningResult(omenIMAPolicy, unloadedIMAPolicyHint, "the policy is installed, but has not been loaded: IMA measures no programs")
+}
+
+// checkSystemdIMAPolicy warns of an unsigned policy that systemd loads. Such a policy may load today,
+// and be refused under Secure Boot or by the next kernel.
+func checkSystemdIMAPolicy(env *checkEnv) []Result {
+	signed, err := hasIMASignature(env.hostPath(systemdIMAPolicy))
+	switch {
+	case errors.Is(err, fs.ErrNotExist), signed:
+		return nil
+	case err != nil:
+		return unreadableResult(systemdIMAPolicy, err)
+	}
+	return warningResult(systemdIMAPolicy, riskyIMAPolicyHint,
+		"the policy is unsigned, so systemd will stop the boot if a kernel demands a signature, as many do under Secure Boot")
+}
+
+// hasIMASignature reports whether a file has a signature. It does not verify the signature.
+func hasIMASignature(path string) (bool, error) {
+	const (
+		maxAttributeSize = 64 << 10
+		typeSignature    = 3 // EVM_IMA_XATTR_DIGSIG; the attribute can also hold a plain digest
+	)
+	value := make([]byte, maxAttributeSize)
+	size, err := unix.Getxattr(path, "security.ima", value)
+	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	return size > 0 && value[0] == typeSignature, nil
 }

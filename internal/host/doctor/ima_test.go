@@ -5,11 +5,16 @@ package doctor
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 // imaLog returns a log in the format of Debian's kernel, in which the paths follow boot_aggregate.
@@ -32,6 +37,8 @@ var imaCheckTests = map[string]func(*testing.T){
 			{imaLog("/usr/lib/modules/6.1.0/kernel/fs/fuse/fuse.ko.xz", ".ima"), "measures no programs"},
 			{imaLog("/usr/bin/sh", "/var/lib/omen-agent/state/status.json"), `such as "/var/lib/omen-agent/state/status.json"`},
 			{imaLog("/usr/bin/sh", "/run/omen-agent/\x1b[2J"), `such as "/run/omen-agent/\x1b[2J"`},
+			{strings.ReplaceAll(imaLog("/usr/bin/sh"), "sha256:", "sha1:"), `with "sha1"`},
+			{strings.ReplaceAll(imaLog("/usr/bin/sh"), "ima-sig sha256:", "ima "), `with "sha1"`},
 			{imaLog("/usr/bin/sh") + "10 abc\n", "not checked: line 3"},
 			{imaLog("/usr/bin/sh", strings.Repeat("x", maxIMALineSize)), "not checked"},
 		} {
@@ -39,21 +46,51 @@ var imaCheckTests = map[string]func(*testing.T){
 			h.wantResult(check, Warning, tc.want)
 		}
 		h.writeAgentConf("ima_ml_path = \"/var/log/ima\"\n")
-		h.writeFile("var/log/ima", imaLog("/usr/bin/omen-agent"), 0o440)
+		h.writeFile("var/log/ima", imaLog("/usr/bin/omen-agent")+"10 0000 ima-ng sha1:0000 /usr/bin/open-for-writing\n", 0o440)
 		h.wantOK(check)
+
+		h.writeFile(systemdIMAPolicy[1:], "measure func=BPRM_CHECK\n", 0o644)
+		h.wantResult(check, Warning, "systemd will stop the boot")
+		runIMAHint(t, h.root, riskyIMAPolicyHint)
+		h.wantOK(check)
+
+		h.writeFile("var/log/ima", imaLog(), 0o440)
+		h.wantResult(check, Warning, "installed, but has not been loaded")
 	},
 }
 
-// In this test, a device stands in for the kernel's policy file. test/vm runs the hint on a real kernel.
-func TestIMAHintInstallsOnlyAcceptedPolicy(t *testing.T) {
-	_, command, _ := strings.Cut(imaPolicyHint, "\n")
-	for device, accepts := range map[string]bool{"/dev/null": true, "/dev/full": false} {
-		etc := t.TempDir()
-		paths := strings.NewReplacer("/usr/share/omen-agent", "../../../dist", "/sys/kernel/security/ima/policy", device, "/etc", etc)
-		output, err := exec.CommandContext(t.Context(), "sh", "-c", paths.Replace(command)).CombinedOutput()
-		_, statErr := os.Stat(etc + "/ima/ima-policy")
-		if (err == nil) != accepts || (statErr == nil) != accepts {
-			t.Errorf("the kernel accepts the policy: %v, but the hint ended with %v, and stat with %v\n%s", accepts, err, statErr, output)
+// runIMAHint runs the command of a hint on the files below root. test/vm runs it on a real kernel.
+func runIMAHint(t *testing.T, root, hint string) {
+	t.Helper()
+	_, command, _ := strings.Cut(hint, "\n")
+	paths := strings.NewReplacer("/usr/share/omen-agent", "../../../dist", "/etc", root+"/etc")
+	if output, err := exec.CommandContext(t.Context(), "sh", "-c", paths.Replace(command)).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", command, err, output)
+	}
+}
+
+func TestIMAHintInstallsOnlyFileThatUnitLoads(t *testing.T) {
+	root := t.TempDir()
+	runIMAHint(t, root, imaPolicyHint)
+	if files := must.Get(filepath.Glob(root + "/etc/*/*"))(t); !slices.Equal(files, []string{root + omenIMAPolicy}) {
+		t.Errorf("the hint has installed %q", files)
+	}
+	unit := string(must.Get(os.ReadFile("../../../dist/systemd/omen-ima-policy.service"))(t))
+	if !strings.Contains(unit, "echo "+omenIMAPolicy+" >") {
+		t.Errorf("the unit does not load %s", omenIMAPolicy)
+	}
+}
+
+func TestHasIMASignature(t *testing.T) {
+	testenv.Require(t, testenv.Root())
+	path := filepath.Join(t.TempDir(), "policy")
+	must.OK(t, os.WriteFile(path, nil, 0o644))
+	digest := append([]byte{4, 4}, make([]byte, 32)...)
+	signature := []byte{3, 2, 4, 1, 2, 3, 4, 0, 1, 0}
+	for value, want := range map[string]bool{string(digest): false, string(signature): true} {
+		must.OK(t, unix.Setxattr(path, "security.ima", []byte(value), 0))
+		if got := must.Get(hasIMASignature(path))(t); got != want {
+			t.Errorf("with the attribute %x, got %v", value, got)
 		}
 	}
 }

@@ -24,6 +24,7 @@ var kernelFilePattern = regexp.MustCompile(`^/boot/|/lib/(modules|firmware)/|\.k
 type imaSummary struct {
 	hasPrograms  bool
 	changingFile string // a measured file that omen-agent rewrites, or ""
+	otherHash    string // an algorithm other than SHA-256 with which a program was measured, or ""
 }
 
 // summarizeIMALog reads IMA's ASCII log. Each line starts with the PCR, the template's hash, the
@@ -41,7 +42,23 @@ func summarizeIMALog(log io.Reader) (summary imaSummary, err error) {
 			summary.changingFile = path
 		case strings.HasPrefix(path, "/") && !kernelFilePattern.MatchString(path):
 			summary.hasPrograms = true
+			if algorithm := imaHashAlgorithm(fields[3]); algorithm != "sha256" && algorithm != "" {
+				summary.otherHash = algorithm
+			}
 		}
 	}
 	return summary, lines.Err()
+}
+
+// imaHashAlgorithm returns the algorithm of a file's digest. It returns "" for a digest of zeros,
+// which the kernel logs for a file that it could not measure.
+func imaHashAlgorithm(field string) string {
+	algorithm, digest, found := strings.Cut(field, ":")
+	if !found { // the template "ima" names no algorithm
+		algorithm, digest = "sha1", field
+	}
+	if strings.Trim(digest, "0") == "" {
+		return ""
+	}
+	return algorithm
 }
