@@ -16,7 +16,7 @@
 // to the attested state in pull and push mode, and follow the migration guide. Run them with "make
 // test-keylime-agent".
 //
-// The test with the build tag vm follows the Keylime guides on a virtual machine with Secure Boot
-// and IMA, through reboots, a power cut and updates. Start at vm_life_test.go, and run it with "make
-// test-vm". An emulated guest needs a free core.
+// The tests with the build tag vm follow the Keylime guides on virtual machines with Secure Boot
+// and IMA, through reboots, a power cut and updates. Start at vm_life_test.go, and run them with
+// "make test-vm". An emulated guest needs a free core.
 package quickstart

@@ -55,12 +55,18 @@ func newKeylimeEnv(t *testing.T) *keylimeEnv {
 // newKeylimeEnvWithoutAgent is like newKeylimeEnv, but does not install omen-agent.
 func newKeylimeEnvWithoutAgent(t *testing.T) *keylimeEnv {
 	t.Helper()
+	return newKeylimeEnvFromImage(t, "debian-web.tar")
+}
+
+// newKeylimeEnvFromImage is like newKeylimeEnvWithoutAgent, with the given root file system archive.
+func newKeylimeEnvFromImage(t *testing.T, archive string) *keylimeEnv {
+	t.Helper()
 	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	e := &keylimeEnv{debianHost: startServer(t, tools, private, tools.Venv), tools: tools, sshKey: public}
+	e := &keylimeEnv{debianHost: startServerFromImage(t, tools, archive, private, tools.Venv), tools: tools, sshKey: public}
 	logOnFailure(e.debianHost)
 	must.OK(t, e.RootFS().InstallKeylime(tools.Venv))
 	e.WriteFile("/root/policy.json", runtimePolicy(t))
@@ -242,8 +248,8 @@ func (e *keylimeEnv) waitForHostState(n keylimeNode, state string) {
 	e.waitForOutput("bao read -field=state auth/tpm/host/"+n.name, "^"+state+"$")
 }
 
-// wantNotQuarantined checks that the node is not quarantined during the next 20 seconds. A quarantine takes
-// five polls of the verifier, which last half that time.
+// wantNotQuarantined checks that the node is not quarantined during the next 20 seconds. That is
+// enough for many polls of the verifier.
 func (e *keylimeEnv) wantNotQuarantined(n keylimeNode) {
 	e.t.Helper()
 	until := time.Now().Add(20 * time.Second)

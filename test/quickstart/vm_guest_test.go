@@ -42,7 +42,7 @@ type guest struct {
 }
 
 // addGuest installs and boots a guest that the server reaches over SSH.
-func (e *keylimeEnv) addGuest(name string) *guest {
+func (e *keylimeEnv) addGuest(name string, image guestImage) *guest {
 	t := e.t
 	t.Helper()
 	g := &guest{dir: t.TempDir(), tpmState: tpmsim.DeviceState(t, hostNumbers[name])}
@@ -51,7 +51,7 @@ func (e *keylimeEnv) addGuest(name string) *guest {
 		"-F", "none", "-i", sshDir + "/id_ed25519", "-o", "UserKnownHostsFile=" + sshDir + "/known_hosts",
 		"-o", "BatchMode=yes", "-o", "IdentityAgent=none", "-o", "ServerAliveInterval=20", "root@" + hostAddress(name),
 	}}
-	writeDisk(t, g.path("disk"), e.imageFile("esp.img"), e.buildImage(name))
+	writeDisk(t, g.path("disk"), e.imageFile(image, "esp.img"), e.buildImage(name, image))
 	e.mustRun("echo " + hostAddress(name) + " $(cat /mnt/image/etc/ssh/ssh_host_ed25519_key.pub) >>.ssh/known_hosts")
 	runLocally(t, "cp", ovmfVars, g.path("variables"))
 	runLocally(t, "ip", "tuntap", "add", tapName, "mode", "tap")

@@ -6,6 +6,7 @@ package quickstart
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,17 +19,33 @@ import (
 )
 
 const (
-	// imageCache is the output of test/setup/secure-boot-image.sh, in the module's .cache directory.
-	imageCache = "debian-secure-boot"
-	rootUUID   = "11111111-2222-4333-8444-555555555555"
+	rootUUID = "11111111-2222-4333-8444-555555555555"
 	// In kernelOptions, no_timer_check disables a test that can fail under emulation, and panic=-1
 	// makes QEMU exit if the kernel panics.
 	kernelOptions = "console=ttyS0 no_timer_check panic=-1 quiet"
 )
 
+// A guestImage describes the system that a guest is installed with.
+type guestImage struct {
+	release       int               // of Debian, for test/setup/secure-boot-image.sh
+	kernelOptions string            // in addition to the common options
+	files         map[string]string // in addition to guestFiles
+	units         []string          // to enable
+}
+
+// cachePath returns the path of an output of test/setup/secure-boot-image.sh, relative to the
+// module's .cache directory.
+func (i guestImage) cachePath(name string) string {
+	return fmt.Sprintf("debian-%d-secure-boot/%s", i.release, name)
+}
+
+// mirrorSource is the apt source for the repository of serveUpdates.
+const mirrorSource = "deb http://bao.example.test/updates ./\n"
+
 // guestFiles returns the configuration that an installer would write. The guest has no default
 // route and no name server.
-func guestFiles(name string) map[string]string {
+func guestFiles(name, extraOptions string) map[string]string {
+	options := strings.TrimSpace(kernelOptions + " " + extraOptions)
 	return map[string]string{
 		"/etc/hostname":    name + "\n",
 		"/etc/hosts":       fmt.Sprintf("127.0.0.1 localhost\n%s %s\n%s bao.example.test\n", hostAddress(name), name, hostAddress("bao")),
@@ -37,7 +54,7 @@ func guestFiles(name string) map[string]string {
 		"/root/.profile":   "export DEBIAN_FRONTEND=noninteractive\n",
 
 		"/etc/systemd/network/lan.network": "[Match]\nType=ether\n[Network]\nLinkLocalAddressing=no\nAddress=" + hostAddress(name) + "/24\n",
-		"/etc/apt/sources.list":            "deb [signed-by=/etc/apt/mirror.gpg] http://bao.example.test/updates ./\n",
+		"/etc/apt/sources.list":            "",
 		// omen-agent waits for a service as long as systemd does. On a busy machine, the emulated Python
 		// agent needs more than its unit's 60 seconds.
 		"/etc/systemd/system/keylime_agent.service.d/slow.conf": "[Service]\nTimeoutStartSec=5min\n",
@@ -45,32 +62,34 @@ func guestFiles(name string) map[string]string {
 		"/etc/ssh/sshd_config.d/fast.conf": "KexAlgorithms curve25519-sha256\n",
 
 		// update-grub replaces this grub.cfg, with the same options, when a kernel is installed.
-		"/boot/grub/grub.cfg": "linux /vmlinuz root=UUID=" + rootUUID + " ro " + kernelOptions + "\ninitrd /initrd.img\nboot\n",
-		"/etc/default/grub":   "GRUB_TIMEOUT=0\nGRUB_TERMINAL=console\nGRUB_CMDLINE_LINUX=\"" + kernelOptions + "\"\n",
+		"/boot/grub/grub.cfg": "linux /vmlinuz root=UUID=" + rootUUID + " ro " + options + "\ninitrd /initrd.img\nboot\n",
+		"/etc/default/grub":   "GRUB_TIMEOUT=0\nGRUB_TERMINAL=console\nGRUB_CMDLINE_LINUX=\"" + options + "\"\n",
 	}
 }
 
 // buildImage creates the guest's root file system at /mnt/image on the server, where the manual
 // expects the trusted image. It has a Keylime agent, but nothing from Omen and no IMA policy.
-func (e *keylimeEnv) buildImage(name string) debian.Root {
+func (e *keylimeEnv) buildImage(name string, image guestImage) debian.Root {
 	t := e.t
 	t.Helper()
 	root := debian.Root(filepath.Join(e.RootDir(), "mnt/image"))
-	must.OK(t, root.Unpack(t.Context(), e.tools.Module, imageCache+"/root.tar"))
-	for path, content := range guestFiles(name) {
+	must.OK(t, root.Unpack(t.Context(), e.tools.Module, image.cachePath("root.tar")))
+	files := guestFiles(name, image.kernelOptions)
+	maps.Copy(files, image.files)
+	for path, content := range files {
 		must.OK(t, root.WriteFile(path, content))
 	}
 	must.OK(t, root.WriteFile("/root/.ssh/authorized_keys", e.sshKey))
-	runLocally(t, "cp", e.imageFile("updates/key.gpg"), string(root)+"/etc/apt/mirror.gpg")
+	runLocally(t, "cp", e.imageFile(image, "updates/key.gpg"), string(root)+"/etc/apt/trusted.gpg.d/mirror.gpg")
 	installKeylimeAgent(t, e.tools, root)
 	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", `systemd-sysusers
-systemctl enable systemd-networkd.service
+systemctl enable systemd-networkd.service `+strings.Join(image.units, " ")+`
 systemctl mask serial-getty@ttyS0.service getty@tty1.service getty-static.service`))
 	return root
 }
 
-func (e *keylimeEnv) imageFile(name string) string {
-	return filepath.Join(e.tools.Module, ".cache", imageCache, name)
+func (e *keylimeEnv) imageFile(image guestImage, name string) string {
+	return filepath.Join(e.tools.Module, ".cache", image.cachePath(name))
 }
 
 // installKeylimeAgent installs the Rust agent if KEYLIME_AGENT names one, and otherwise Keylime's
@@ -84,9 +103,8 @@ func installKeylimeAgent(t *testing.T, tools testnet.Tools, root debian.Root) {
 		runLocally(t, "install", rust, string(root)+program)
 		return
 	}
-	must.OK(t, os.MkdirAll(string(root)+filepath.Dir(tools.Venv), 0o755))
-	runLocally(t, "cp", "--archive", tools.Venv, string(root)+tools.Venv)
-	script, command := tools.PythonAgent(scriptPath)
+	script, _ := tools.PythonAgent(scriptPath) // the image has its own Python and libraries
+	command := "KEYLIME_TEST=on KEYLIME_DIR=/var/lib/keylime PYTHONPATH=/opt/keylime-agent python3 " + scriptPath
 	must.OK(t, root.WriteFile(scriptPath, string(script)))
 	must.OK(t, root.WriteFile(program, "#!/bin/sh\n# Like an agent with payload_key_password, this agent has a separate payload key.\n"+
 		"exec env TPM2TOOLS_TCTI=device:/dev/tpmrm0 KEYLIME_AGENT_IMA_ML_PATH="+kernelIMALog+
@@ -104,9 +122,9 @@ mke2fs -q -F -t ext4 -U "$4" -E offset=$((17 << 20)) -d "$3" "$1" 2048M`, "sh", 
 }
 
 // serveUpdates publishes the guest's updates from /srv/updates on the server.
-func (e *keylimeEnv) serveUpdates() {
+func (e *keylimeEnv) serveUpdates(image guestImage) {
 	e.t.Helper()
-	runLocally(e.t, "cp", "--recursive", e.imageFile("updates"), filepath.Join(e.RootDir(), "srv"))
+	runLocally(e.t, "cp", "--recursive", e.imageFile(image, "updates"), filepath.Join(e.RootDir(), "srv"))
 	e.mustRun("ln -s /srv/updates /var/www/html/ && rm /etc/nginx/conf.d/site.conf && systemctl restart nginx.service")
 }
 

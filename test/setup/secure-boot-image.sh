@@ -1,8 +1,8 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 #
-# Builds and caches the Debian 12 guest of "make test-vm". .cache/debian-secure-boot is a symlink
-# to a directory (600 MB) with:
+# Builds and caches a guest of "make test-vm". The argument is its Debian release, 12 or 13.
+# .cache/debian-NN-secure-boot is a symlink to a directory (600 MB) with:
 #
 #   root.tar  the root file system, as of the last point release
 #   esp.img   an EFI system partition with Debian's signed shim and GRUB
@@ -19,24 +19,52 @@ umask 022
 
 # With apt-utils, apt runs debconf's scripts under temporary names, as on a standard installation.
 packages="systemd,systemd-sysv,dbus,udev,kmod,iproute2,e2fsprogs,apt,apt-utils,openssh-server,tzdata"
-packages+=",linux-image-cloud-amd64,initramfs-tools,zstd,shim-signed,grub-efi-amd64-signed,grub2-common,mokutil"
+packages+=",linux-image-cloud-amd64,zstd,shim-signed,grub-efi-amd64-signed,grub2-common,mokutil"
 packages+=",python3,tpm2-tools,nginx-light"
+
+# A small initrd saves minutes under emulation.
+case ${1:-} in
+12)
+    suite=bookworm python=3.11
+    packages+=",initramfs-tools"
+    initrd_file=/etc/initramfs-tools/conf.d/small
+    initrd_settings=$'MODULES=list\nCOMPRESSLEVEL=1\nRESUME=none'
+    ;;
+13)
+    suite=trixie python=3.13
+    packages+=",dracut,ima-evm-utils,keyutils,kexec-tools,cron,unattended-upgrades,openssl"
+    initrd_file=/etc/dracut.conf.d/small.conf
+    initrd_settings=$'dracutmodules+=" base rootfs-block "\nhostonly=no\nno_kernel=yes\ncompress=cat\ndo_strip=no\ndo_hardlink=no\nearly_microcode=no'
+    ;;
+*) die "usage: secure-boot-image.sh 12|13" ;;
+esac
 
 # bootstrap ROOT UPDATES installs the point release into ROOT, and downloads its updates.
 bootstrap() {
     mkdir -p "$2/partial"
-    # A small initrd saves minutes under emulation.
     # shellcheck disable=SC2016 # mmdebstrap sets $1 and its own variable.
-    UPDATES=$2 mmdebstrap --quiet --variant=essential --include="$packages" \
-        --aptopt='APT::Default-Release "bookworm"' --dpkgopt=force-unsafe-io \
+    UPDATES=$2 FILE=$initrd_file SETTINGS=$initrd_settings mmdebstrap --quiet --variant=essential --include="$packages" \
+        --aptopt="APT::Default-Release \"$suite\"" --dpkgopt=force-unsafe-io \
         --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
         --dpkgopt='path-exclude=/usr/share/locale/*' \
-        --setup-hook='mkdir -p "$1/etc/initramfs-tools/conf.d"' \
-        --setup-hook='printf "MODULES=list\nCOMPRESSLEVEL=1\nRESUME=none\n" >"$1/etc/initramfs-tools/conf.d/small"' \
+        --setup-hook='mkdir -p "$1${FILE%/*}" && echo "$SETTINGS" >"$1$FILE"' \
         --customize-hook='rm "$1/etc/apt/apt.conf.d/99mmdebstrap"' \
         --customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -y dist-upgrade --download-only -o Dir::Cache::archives="$UPDATES"' \
-        bookworm "$1"
+        "$suite" "$1"
     rm -r "$2/partial" "$2/lock"
+}
+
+# install_python_agent ROOT puts Keylime's last Python agent into /opt/keylime-agent, with the
+# dependencies for the guest's version of Python.
+install_python_agent() {
+    local target=$1/opt/keylime-agent venv=$checkout/.cache/venv
+    local options=(install --quiet --disable-pip-version-check --no-input --require-hashes --only-binary :all:
+        --no-deps --no-compile --python-version "$python" --target "$target")
+    "$venv/bin/pip" "${options[@]}" -r "$checkout/test/setup/requirements.txt"
+    rm -r "$target"/keylime*
+    "$venv/bin/pip" "${options[@]}" --upgrade -r "$checkout/test/setup/requirements-agent.txt"
+    cp "$venv"/lib/*/site-packages/gpg.py "$target"
+    chroot "$1" python3 -m compileall -qq /opt/keylime-agent
 }
 
 # publish_updates DIRECTORY turns a directory of packages into a repository, signed by key.gpg.
@@ -67,12 +95,19 @@ END
 
 build_image() {
     bootstrap "$1/root" "$1/updates"
+    install_python_agent "$1/root"
     publish_updates "$1/updates"
     make_esp "$1/root" "$1/esp.img"
     tar --numeric-owner -cf "$1/root.tar" -C "$1/root" .
     rm -rf "$1/root"
 }
 
-image=$cache/debian-secure-boot-$({ echo "$packages" && declare -f bootstrap publish_updates make_esp build_image; } | digest)
+describe_image() {
+    echo "$suite $packages $initrd_settings"
+    declare -f bootstrap install_python_agent publish_updates make_esp build_image
+    cat "$checkout"/test/setup/requirements{,-agent}.txt
+}
+
+image=$cache/debian-$1-secure-boot-$(describe_image | digest)
 build_once "$image" build_image
-link "$image" debian-secure-boot
+link "$image" "debian-$1-secure-boot"

@@ -24,8 +24,8 @@ const (
 		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy " + omenIMAPolicy
 	unloadedIMAPolicyHint = "reboot, if you have not done so since you installed the file. " +
 		"Under Secure Boot, the kernels of RHEL, Fedora and openSUSE refuse an unsigned policy: " +
-		`see "Sign the IMA policy" in docs/reference/keylime.md. This shows the last attempt to load it:` + "\n" +
-		"journalctl --boot --no-pager --unit omen-ima-policy.service"
+		`see "Sign the IMA policy" in the manual's Keylime reference. This shows whether the kernel has refused it:` + "\n" +
+		"systemctl status --no-pager omen-ima-policy.service"
 	riskyIMAPolicyHint = "let omen-ima-policy.service load the file instead. It runs a little later, but never stops the boot:\n" +
 		"mv " + systemdIMAPolicy + " " + omenIMAPolicy
 	imaHashHint = "add ima_hash=sha256 to the kernel's command line, and reboot. " +

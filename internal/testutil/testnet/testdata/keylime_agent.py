@@ -8,6 +8,7 @@ difference. Quotes, credential activation, TLS and registration are the agent's 
 import base64
 import json
 import os
+import platform
 import subprocess
 import sys
 import tempfile
@@ -112,6 +113,12 @@ def patch_responses() -> None:
     web_util.echo_json_response = send_json
 
 
+def patch_kernel_version() -> None:
+    """Drops a suffix such as "+deb13" from the kernel's version, which the agent cannot parse."""
+    release = platform.release().partition("+")[0]
+    platform.release = lambda: release
+
+
 def run(*command):
     subprocess.run([str(arg) for arg in command], check=True, stdout=subprocess.DEVNULL)
 
@@ -168,5 +175,6 @@ patch_registration()
 patch_payload_key()
 patch_config()
 patch_responses()
+patch_kernel_version()
 patch_tpm()
 keylime_agent.main()
