@@ -47,6 +47,7 @@ const (
 	RulePCRDigest      Rule = "pcr-digest"       // the PCR values do not hash to the quoted digest
 	RuleEventLog       Rule = "event-log"        // the event log does not replay to the PCR values
 	RuleEventLogNeeded Rule = "event-log-needed" // the next login must include PCR values and the event log
+	RuleUnattested     Rule = "unattested"       // Keylime does not attest the host, which is restricted to another role
 )
 
 // knownRules contains every rule, so that a client can distinguish a refusal from other error text.
@@ -56,7 +57,7 @@ var knownRules = map[Rule]bool{
 	RuleAudience: true, RuleQuoteType: true, RuleAKHierarchy: true, RuleEKAK: true,
 	RulePCRSelection: true, RuleBootPolicy: true, RuleHostUnknown: true, RuleState: true, RuleTPMTaken: true,
 	RulePending: true, RuleHostDisabled: true, RuleTicket: true, RuleNameTaken: true, RuleKey: true, RuleClone: true,
-	RulePCRDigest: true, RuleEventLog: true, RuleEventLogNeeded: true,
+	RulePCRDigest: true, RuleEventLog: true, RuleEventLogNeeded: true, RuleUnattested: true,
 }
 
 // Known reports whether this protocol version defines r.

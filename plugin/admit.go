@@ -34,6 +34,8 @@ type admission struct {
 	hostRecord *host
 	pin        *pinRecord // the TPM's pinned AK and counters; nil before its first login
 	bootStatus string
+	// restriction is the cause for which the host gets only the policy for unattested hosts, or "".
+	restriction string
 	// failedMonitorChecks lists the boot checks in monitor mode that failed.
 	failedMonitorChecks []string
 
@@ -170,6 +172,7 @@ func conflictToRefusal(err error) error {
 //   - The TPM's counters have not decreased (clone).
 //   - The keys are proven to reside in the TPM, if the role requires that (key).
 //   - The boot state is accepted. See [backend.checkBoot].
+//   - A host that is restricted for lack of attestation uses its one remaining role (unattested).
 func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admission, error) {
 	r, err := get[role](ctx, rd, rolePrefix+p.request.Role)
 	if err != nil {
@@ -204,8 +207,8 @@ func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admiss
 	return b.checkAttestation(ctx, rd, p, a)
 }
 
-// checkAttestation checks the AK, the TPM counters, key residency and the boot state against the
-// host's records and role. If all checks pass, it schedules the update of the TPM's pin record.
+// checkAttestation checks the AK, the TPM counters, key residency, the boot state and Keylime's
+// attestation against the host's records and role. If all checks pass, it schedules the update of the TPM's pin record.
 func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof, a *admission) (*admission, error) {
 	if err := a.checkPin(ctx, rd, p); err != nil {
 		return nil, err
@@ -220,6 +223,9 @@ func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof
 	}
 	newVerdict, err := b.checkBoot(ctx, rd, a, p)
 	if err != nil {
+		return a, err
+	}
+	if err := a.checkRequirement(ctx, rd, p.request.Role); err != nil {
 		return a, err
 	}
 	a.updatePin(p, newVerdict)

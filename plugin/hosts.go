@@ -38,6 +38,8 @@ type host struct {
 
 	StateChange stateChange        `json:"state_change,omitzero"`
 	SignedBoot  *signedboot.Policy `json:"signed_boot,omitempty"`
+
+	RequireAttestation *attestationRequirement `json:"require_attestation,omitempty"`
 }
 
 // hostState determines whether a host may log in.

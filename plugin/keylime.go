@@ -13,12 +13,13 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// Storage keys of the Keylime records. Logins never read them.
+// Storage keys of the Keylime records. Only the login of an unattested host reads one of them, the clock.
 const (
 	keylimeHostPrefix    = "keylime/host/"    // host name → keylimestate.Record
 	keylimeRemovalPrefix = "keylime/removal/" // agent UUID → keylimestate.Binding
 	keylimePollKey       = "keylime/poll"
 	keylimeUnknownKey    = "keylime/unknown"
+	keylimeClockKey      = "keylime/clock"
 )
 
 // editKeylimeRecord applies change to the Keylime record of a host, creating the record if it does
@@ -31,6 +32,7 @@ func editKeylimeRecord(ctx context.Context, s logical.Storage, name string, chan
 	if record == nil {
 		record = new(keylimestate.Record)
 	}
+	record.Violation = record.ProvenViolation()
 	change(record)
 	return save(ctx, s, keylimeHostPrefix+name, record)
 }
@@ -48,21 +50,36 @@ func nextKeylimeRevision(record *keylimestate.Record, now time.Time) int64 {
 	return revision
 }
 
-// resetFailedAttestation asks the Keylime controller to add a failing host's agent to Keylime
-// again. Keylime never clears a failure by itself. Without the reset, a host that an operator has
-// just enabled would be quarantined again.
-func resetFailedAttestation(ctx context.Context, s logical.Storage, name string, now time.Time) error {
+// resetFailedAttestation clears a host's failure for an operator who enables the host. Without that,
+// the host would be quarantined again. wasBlocked is false if the host was active already, in which
+// case only a violation is cleared.
+//
+// Keylime never clears a failure by itself, so the controller has to add the host's agent again. If
+// the host has no settings, the operator has done that.
+func resetFailedAttestation(ctx context.Context, s logical.Storage, name string, wasBlocked bool, now time.Time) error {
 	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
-	if err != nil || record == nil || record.Settings == nil || record.Status.State != keylimestate.Failing {
+	if err != nil || record == nil {
 		return err
 	}
-	record.Settings.Revision = nextKeylimeRevision(record, now)
-	record.Settings.Reset = true
+	hasViolation := record.ProvenViolation() != nil
+	switch {
+	case record.Settings == nil && hasViolation:
+		// If the verifier still has the violation, the status differs at the next poll, which
+		// records the violation again.
+		record.Violation = nil
+		record.Status.Violation = false
+	case record.Settings != nil && (hasViolation || wasBlocked && record.Status.State == keylimestate.Failing):
+		record.Settings.Revision = nextKeylimeRevision(record, now)
+		record.Settings.Reset = true
+	default:
+		return nil
+	}
 	return save(ctx, s, keylimeHostPrefix+name, record)
 }
 
 // unbindKeylime drops the host's Keylime binding if the host no longer has the bound TPM. If the
-// controller added that Keylime agent, the agent is also queued for removal from Keylime. h is nil
+// controller added that Keylime agent, the agent is also queued for removal from Keylime, and a violation
+// goes with the TPM that has proven it. h is nil
 // if the host is being deleted.
 func unbindKeylime(ctx context.Context, s logical.Storage, name string, h *host) error {
 	record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)

@@ -86,8 +86,8 @@ func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *
 		if action == "accept-reset" {
 			return acceptReset(ctx, tx, h)
 		}
-		if stateByAction[action] == hostActive && h.State != hostActive {
-			if err := resetFailedAttestation(ctx, tx, name, b.wallClock()); err != nil {
+		if stateByAction[action] == hostActive {
+			if err := resetFailedAttestation(ctx, tx, name, h.State != hostActive, b.wallClock()); err != nil {
 				return err
 			}
 		}
@@ -166,7 +166,7 @@ const (
 	hostActionDescription = `
 Once a disable or quarantine request has returned, the host's logins are refused. A login
 that is in progress at that moment may still get a token. The enable action reverts both
-states.
+states, and clears a violation of the host's Keylime policy.
 
 Existing tokens remain valid until they expire, and certificates until they expire or are
 revoked. To block existing tokens as well, disable the host's identity entity in OpenBao.

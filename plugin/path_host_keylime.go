@@ -21,7 +21,7 @@ func (b *backend) pathHostKeylime() *framework.Path {
 			"address": {Type: framework.TypeString, Description: "Name or IP address at which the verifier reaches the Keylime agent. Leave it empty for a push agent."},
 			"reset": {
 				Type: framework.TypeBool, Default: false,
-				Description: "Add the Keylime agent even if it has failed attestation or has a new attestation key.",
+				Description: "Add the Keylime agent even if it has failed attestation or has a new attestation key. That clears an earlier violation, but no later one.",
 			},
 			"replace_policy": {Type: framework.TypeBool, Default: false, Description: "Replace a runtime policy that was assigned to the Keylime agent by hand."},
 		},
@@ -50,23 +50,18 @@ func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request
 	})
 }
 
+// deleteKeylimeSettings also deletes the requirement, because nothing would add the host to the
+// verifier again.
 func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) { record.Settings = nil })
+	name := d.Get("name").(string)
+	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {
+		h.RequireAttestation = nil
+		return editKeylimeRecord(ctx, s, name, func(record *keylimestate.Record) { record.Settings = nil })
+	})
 }
 
 func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Storage, name string, change func(*keylimestate.Record)) (*logical.Response, error) {
-	b.recordsMu.Lock()
-	defer b.recordsMu.Unlock()
-	return responseForWrite(b.transact(ctx, storage, func(s logical.Storage) error {
-		h, err := load[host](ctx, s, hostPrefix+name)
-		if err != nil {
-			return err
-		}
-		if h == nil {
-			return userError("host does not exist")
-		}
-		return editKeylimeRecord(ctx, s, name, change)
-	}))
+	return b.changeHost(ctx, storage, name, func(s logical.Storage, _ *host) error { return editKeylimeRecord(ctx, s, name, change) })
 }
 
 const (

@@ -51,10 +51,11 @@ func (b *backend) pathKeylime() *framework.Path {
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "keylime"},
 				Responses: okResponses(map[string]*framework.FieldSchema{
 					"poll":        {Type: framework.TypeMap, Description: "The last poll: by, at, interval, error, and stale. Null if there was none."},
-					"hosts":       {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding and status."},
+					"hosts":       {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding, status, violation and requirement."},
 					"unknown":     {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
 					"removals":    {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
-					"quarantines": {Type: framework.TypeMap, Description: "The limit on automatic quarantines: remaining and suspended_until. On the first page only."},
+					"quarantines": {Type: framework.TypeMap, Description: "The limit on automatic quarantines: remaining, counted and suspended_until. On the first page only."},
+					"clock":       {Type: framework.TypeMap, Description: "The clock of require-attestation: stopped, and then the numbers of unattested and of all hosts. On the first page only."},
 					"format":      {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
 					"next":        {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
 				}),
@@ -110,14 +111,21 @@ func (b *backend) listKeylimeHosts(ctx context.Context, s logical.Storage, after
 	if err != nil {
 		return nil, err
 	}
+	clock, err := getAttestationClock(ctx, b.cachedReader(s))
+	if err != nil {
+		return nil, err
+	}
 	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}, Format: keylimestate.CurrentFormat}
+	if after == "" {
+		fleet.Clock = &clock.ClockStatus
+	}
 	size := 0
 	for i, name := range names {
 		if i == maxKeylimePageHosts || size > maxKeylimePageBytes {
 			fleet.Next = names[i-1]
 			break
 		}
-		h, err := b.describeKeylimeHost(ctx, s, name)
+		h, err := b.describeKeylimeHost(ctx, s, name, clock)
 		if err != nil {
 			return nil, err
 		}
@@ -136,7 +144,7 @@ func (b *backend) listKeylimeHosts(ctx context.Context, s logical.Storage, after
 
 // describeKeylimeHost returns the Keylime state of one host. It returns nil if the Keylime record
 // has no host record, which happens if an older plugin deleted the host.
-func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, name string) (*keylimestate.Host, error) {
+func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, name string, clock *attestationClock) (*keylimestate.Host, error) {
 	record, err := get[keylimestate.Record](ctx, b.cachedReader(s), keylimeHostPrefix+name)
 	if err != nil || record == nil {
 		return nil, err
@@ -146,6 +154,7 @@ func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, na
 		return nil, err
 	}
 	result := &keylimestate.Host{Record: *record, Name: name, TPMIDs: h.TPMIDs, Active: h.State == hostActive}
+	result.Requirement = h.RequireAttestation.describe(clock)
 	id := h.primaryTPMID()
 	if id == "" {
 		return result, nil
@@ -157,6 +166,11 @@ func (b *backend) describeKeylimeHost(ctx context.Context, s logical.Storage, na
 	return result, err
 }
 
+// maxPollAge returns the age at which a poll becomes stale.
+func maxPollAge(poll *keylimestate.Poll) time.Duration {
+	return maxMissedPolls*time.Duration(poll.Interval)*time.Second + pollGracePeriod
+}
+
 // describeLastPoll adds the last poll, the unknown machines and the queued agent removals to fleet.
 // Only the first page of the response includes them.
 func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet *keylimestate.Fleet) error {
@@ -165,7 +179,7 @@ func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet
 		return err
 	}
 	if poll != nil {
-		poll.Stale = b.wallClock().Sub(poll.At) > maxMissedPolls*time.Duration(poll.Interval)*time.Second+pollGracePeriod
+		poll.Stale = b.wallClock().Sub(poll.At) > maxPollAge(poll)
 		fleet.Poll = poll
 	}
 	unknown, err := get[[]keylimestate.Machine](ctx, b.cachedReader(s), keylimeUnknownKey)
@@ -197,7 +211,8 @@ const (
 On the host with the tenant's certificate, omen-agent reads this path, polls Keylime, and writes
 the results back. "omen hosts" and "omen status" read them.
 
-A write needs the token of an active host. It cannot change a host's settings, state or TPM, and
-no login depends on it.
+A write needs the token of an active host. It cannot change a host's settings, state or TPM.
+It can record a violation, which stays until an operator clears it. For hosts that require
+attestation, it also decides whether they are restricted.
 `
 )

@@ -38,6 +38,9 @@ func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, 
 		discovered, err = storeKeylimeReport(ctx, s, caller, report, b.wallClock())
 		return err
 	})
+	if err == nil && report.Poll != nil && report.Poll.Error == "" {
+		err = b.applyRequirements(ctx, req.Storage, caller, report.Poll)
+	}
 	if err != nil {
 		return responseForWrite(err)
 	}
@@ -84,7 +87,7 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 		return 0, errNotController
 	}
 	for _, update := range report.Hosts {
-		if err := storeKeylimeUpdate(ctx, s, update); err != nil {
+		if err := storeKeylimeUpdate(ctx, s, update, now); err != nil {
 			return 0, err
 		}
 	}
@@ -101,7 +104,10 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 	if report.Poll == nil {
 		return 0, nil
 	}
-	poll := keylimestate.Poll{Interval: report.Poll.Interval, Error: report.Poll.Error, APIVersion: report.Poll.APIVersion, By: controllerName, At: now.UTC().Truncate(time.Second)}
+	poll := *report.Poll
+	poll.By = controllerName
+	poll.At = now.UTC().Truncate(time.Second)
+	poll.Stale = false
 	if err := save(ctx, s, keylimePollKey, poll); err != nil {
 		return 0, err
 	}
@@ -114,14 +120,14 @@ func storeKeylimeReport(ctx context.Context, s logical.Storage, caller attest.TP
 // storeKeylimeUpdate stores a host's Keylime binding and status. The host may have been deleted, or
 // its TPM replaced, while the controller was adding its Keylime agent. In that case the agent is
 // queued for removal instead.
-func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimestate.Update) error {
+func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimestate.Update, now time.Time) error {
 	h, err := load[host](ctx, s, hostPrefix+update.Host)
 	if err != nil {
 		return err
 	}
 	binding := update.Binding
 	if h != nil && (binding == nil || slices.Contains(h.TPMIDs, binding.TPMID)) {
-		return editKeylimeRecord(ctx, s, update.Host, func(record *keylimestate.Record) { applyKeylimeUpdate(record, update) })
+		return editKeylimeRecord(ctx, s, update.Host, func(record *keylimestate.Record) { applyKeylimeUpdate(record, update, now) })
 	}
 	if binding == nil || !binding.Managed {
 		return nil
@@ -133,9 +139,30 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 	return queueAgentRemoval(ctx, s, *binding)
 }
 
-// applyKeylimeUpdate copies an update into the host's record. It ignores a revision that the auth
-// method has not issued, which would make later settings appear to be in effect.
-func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update) {
+// applyKeylimeUpdate copies an update into the host's record, and keeps track of violations.
+func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update, now time.Time) {
+	isKnownFailure := record.Status.Violation
+	record.Status = update.Status
+	applyKeylimeBinding(record, update.Binding)
+	if record.Settings != nil && record.Settings.Reset && !record.NeedsAdd() {
+		record.Settings.Reset = false // a reset is good for one failure only
+		record.Violation = nil
+		isKnownFailure = false
+	}
+	if !update.Status.Violation || isKnownFailure {
+		return
+	}
+	if record.OpenViolation() == nil || record.Violation == nil {
+		record.Violation = &keylimestate.Violation{Reason: update.Status.Reason, At: now.UTC().Truncate(time.Second)}
+	}
+	if record.Settings != nil {
+		record.Settings.Reset = false // the operator has requested it without knowing of this violation
+	}
+}
+
+// applyKeylimeBinding replaces the binding. It ignores a revision that the auth method has not
+// issued, which would make later settings appear to be in effect.
+func applyKeylimeBinding(record *keylimestate.Record, binding *keylimestate.Binding) {
 	var applied, issued int64
 	if record.Binding != nil {
 		applied = record.Binding.Revision
@@ -143,18 +170,14 @@ func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update)
 	if record.Settings != nil {
 		issued = record.Settings.Revision
 	}
-	record.Binding = update.Binding
-	record.Status = update.Status
-	if record.Binding == nil {
+	record.Binding = binding
+	if binding == nil {
 		return
 	}
-	if record.Binding.Revision > max(applied, issued) {
-		record.Binding.Revision = applied
+	if binding.Revision > max(applied, issued) {
+		binding.Revision = applied
 	}
-	if record.Settings != nil && !record.NeedsAdd() {
-		record.Settings.Reset = false // a reset is good for one failure only
-	}
-	if record.Binding.ManualPolicies != (keylimestate.Policies{}) {
+	if binding.ManualPolicies != (keylimestate.Policies{}) {
 		record.InheritedPolicies = keylimestate.Policies{}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 const loginPath = "login"
@@ -141,6 +142,10 @@ func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*lo
 	if a.role.HostPolicy {
 		auth.Policies = append(auth.Policies, attest.HostPolicy(a.hostName))
 	}
+	if a.restriction != "" {
+		auth.Policies = []string{keylimestate.UnattestedPolicy}
+		auth.Metadata[keylimestate.RestrictionMetadata] = a.restriction
+	}
 	return auth, nil
 }
 
@@ -201,6 +206,7 @@ action by an operator.
 
 The token's metadata contains the host, the role, the class of the endorsement key, the boot
 verdict, and the SHA-256 of each key. Each key is marked as resident (proven to be in the TPM)
-or claimed.
+or claimed. If the host is restricted for lack of attestation, the key unattested holds the
+cause.
 `
 )

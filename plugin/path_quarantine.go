@@ -156,7 +156,7 @@ func (r quarantineRequest) saveWithinLimit(ctx context.Context, s logical.Storag
 	if err != nil {
 		return "", err
 	}
-	allowed := limiter.allow(r.now)
+	allowed := limiter.allow(name, r.now)
 	if err := save(ctx, s, quarantinesKey, limiter); err != nil {
 		return quarantine.Stopped, err
 	}
@@ -173,8 +173,8 @@ omen-agent writes to this path when a host violates its Keylime policy. The toke
 an active host, and a host cannot quarantine itself or one of Keylime's servers. The outcome is
 own-tpm in both cases.
 
-At most three hosts are quarantined in an hour. A fourth request is refused, and so are all
-further requests until an hour has passed without a refusal. Deleting this path ends that
-suspension.
+At most three different hosts are quarantined in an hour. A request for a fourth host is refused,
+and so are all further requests until an hour has passed without a refusal. Deleting this path
+ends that suspension.
 `
 )

@@ -4,6 +4,7 @@ package plugin
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -16,7 +17,9 @@ import (
 // quarantineLimiter limits the rate at which hosts can quarantine each other. It is persisted, so
 // that neither a restart nor a compromised host can bypass it.
 type quarantineLimiter struct {
-	Done    []time.Time `json:"done"`             // times of the quarantines in the last hour
+	Hosts map[string]time.Time `json:"hosts,omitempty"` // time of each host's quarantine in the last hour
+	// Done holds the times of quarantines for which an earlier plugin stored no name. Each counts as one host.
+	Done    []time.Time `json:"done"`
 	Refused time.Time   `json:"refused,omitzero"` // when the limit was last exceeded
 }
 
@@ -30,23 +33,34 @@ func loadQuarantineLimiter(ctx context.Context, s logical.Storage) (*quarantineL
 
 // describe forgets the quarantines that are older than an hour, and returns the state of the limit.
 func (limiter *quarantineLimiter) describe(now time.Time) *keylimestate.QuarantineLimit {
-	limiter.Done = slices.DeleteFunc(limiter.Done, func(at time.Time) bool { return now.Sub(at) >= time.Hour })
-	limit := &keylimestate.QuarantineLimit{Remaining: max(0, quarantine.PerHour-len(limiter.Done))}
+	isOld := func(at time.Time) bool { return now.Sub(at) >= time.Hour }
+	limiter.Done = slices.DeleteFunc(limiter.Done, isOld)
+	maps.DeleteFunc(limiter.Hosts, func(_ string, at time.Time) bool { return isOld(at) })
+	limit := &keylimestate.QuarantineLimit{
+		Remaining: max(0, quarantine.PerHour-len(limiter.Hosts)-len(limiter.Done)),
+		Counted:   slices.Sorted(maps.Keys(limiter.Hosts)),
+	}
 	if until := limiter.Refused.Add(time.Hour); until.After(now) {
 		limit.SuspendedUntil = until
 	}
 	return limit
 }
 
-// allow records a quarantine request and reports whether it is within the rate limit. Each rejected
-// request blocks further quarantines for another hour. Without that extension, a bad Keylime policy
-// would eventually quarantine the whole fleet, three hosts per hour.
-func (limiter *quarantineLimiter) allow(now time.Time) bool {
-	if limit := limiter.describe(now); limit.Remaining == 0 || limit.IsSuspended() {
+// allow records a request to quarantine a host, and reports whether it is within the rate limit. A
+// host that is quarantined repeatedly counts once.
+//
+// Each rejected request blocks further quarantines for another hour. Without that extension, a bad
+// Keylime policy would eventually quarantine the whole fleet, three hosts per hour.
+func (limiter *quarantineLimiter) allow(host string, now time.Time) bool {
+	limit := limiter.describe(now)
+	if limit.IsSuspended() || limit.Remaining == 0 && !slices.Contains(limit.Counted, host) {
 		limiter.Refused = now
 		return false
 	}
-	limiter.Done = append(limiter.Done, now)
+	if limiter.Hosts == nil {
+		limiter.Hosts = map[string]time.Time{}
+	}
+	limiter.Hosts[host] = now
 	return true
 }
 

@@ -17,7 +17,9 @@ type enableCommand struct {
 
 // Help returns the long description for "omen enable --help".
 func (*enableCommand) Help() string {
-	return `The host can log in again, and renews at once if omen can reach it over SSH. Revoked certificates stay revoked.`
+	return `The host can log in again, and renews at once if omen can reach it over SSH. Revoked certificates stay revoked.
+
+This also clears a violation of the host's Keylime policy, even if the host is active.`
 }
 
 // Run allows quarantined or disabled hosts to log in again.

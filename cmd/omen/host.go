@@ -149,13 +149,16 @@ func formatSecretState(secret hostreport.Secret) string {
 // keylimeLines describes the Keylime state, and explains it unless a finding does.
 func keylimeLines(a *fleet.Attestation, findings []*health.Finding) []string {
 	state := a.String()
+	if a.Restricted {
+		state += ", RESTRICTED"
+	}
 	if a.UUID != "" {
 		state += ", agent " + a.UUID
 	}
 	if slices.ContainsFunc(findings, func(f *health.Finding) bool { return f.Step == health.StepKeylime }) {
 		return []string{state}
 	}
-	return slices.DeleteFunc([]string{state, a.Detail, a.Hint, a.Command}, func(line string) bool { return line == "" })
+	return slices.DeleteFunc([]string{state, a.Restriction, a.Detail, a.Hint, a.Command}, func(line string) bool { return line == "" })
 }
 
 func formatLogin(h *snapshot.Host, now time.Time) string {

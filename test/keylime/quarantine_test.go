@@ -38,10 +38,10 @@ func TestPolicyViolationQuarantinesHost(t *testing.T) {
 	start := time.Now()
 	daemon := must.Get(env.Spire.StartDaemon(ctx))(t)
 	must.OK(t, env.Spire.WaitForDaemonLog(ctx, 5*time.Minute, "quarantined a host"))
-	if elapsed := time.Since(start); elapsed < 2*time.Minute {
-		t.Errorf("quarantined after %s, but three polls take at least two minutes", elapsed)
+	if elapsed := time.Since(start); elapsed < 30*time.Second {
+		t.Errorf("quarantined after %s, without waiting for a second poll", elapsed)
 	}
-	checkContains(t, env.hostState(ctx, t, "auth"), "quarantined by spire: failed Keylime attestation (3 of 5 polls): invalid quote, ima.validation.ima-ng.not_in_allowlist")
+	checkContains(t, env.hostState(ctx, t, "auth"), "quarantined by spire: failed Keylime attestation: invalid quote, ima.validation.ima-ng.not_in_allowlist")
 	wait.ForSuccess(t, 3*time.Minute, func(ctx context.Context) error {
 		_, err := env.Spire.MustRun(ctx, "grep", "-x", "spire warning quarantine: Keylime fails auth, which is quarantined", alarmLogFile)
 		return err
@@ -141,26 +141,18 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 		"agent liar, but its TPM is not known: the registrar has no activated registration of it", "agent stranger, but no host has "+tpmID(t, unknownTPM))
 	env.removeAgents(ctx, t, "spire", "liar", "stranger")
 
-	t.Log("repeatedly failing in only two of five polls")
-	for range 2 {
-		env.failAgents(ctx, t, "web1")
-		p.poll(2)
-		env.removeAgents(ctx, t, "web1")
-		checkOmits(t, p.poll(3), "quarantine:", "verifier:")
-	}
-	checkQuarantined("")
-
 	t.Log("the verifier is down")
 	env.failAgents(ctx, t, "web1")
-	p.poll(2)
+	p.poll(1)
 	pid := strings.TrimSpace(string(must.Get(env.Spire.ReadFile("/run/omen-agent/verifier.pid"))(t)))
 	must.Get(env.Spire.MustRun(ctx, "kill", "-KILL", "--", "-"+pid))(t)
 	checkOmits(t, p.poll(9), "quarantine:", "verifier:")
 	checkContains(t, p.poll(1), "warning verifier: cannot get attestation results from Keylime's verifier")
 	env.renew(ctx, t, env.Spire) // restarts the verifier, and replaces the tenant's certificate
 	env.removeAgents(ctx, t, "web1")
+	p.poll(1)
 	env.failAgents(ctx, t, "web1")
-	checkOmits(t, p.poll(2), "quarantine:", "verifier:")
+	checkOmits(t, p.poll(1), "quarantine:", "verifier:")
 	checkQuarantined("")
 
 	t.Log("OpenBao is down")
@@ -169,13 +161,12 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	must.OK(t, env.Network.Bao.Start(ctx))
 	p.pollUntilAlarm("warning quarantine: Keylime fails web1, which is quarantined")
 	checkQuarantined("web1")
-	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: failed Keylime attestation (", " of 5 polls): invalid quote, ima.validation")
+	checkContains(t, env.hostState(ctx, t, "web1"), "quarantined by spire: failed Keylime attestation: invalid quote, ima.validation")
 
 	t.Log("an operator enables the host, but Keylime keeps its verdict")
 	p.poll(9)
 	must.Get(env.Network.Bao.Write(ctx, "auth/tpm/host/web1/enable", nil))(t)
 	checkContains(t, p.poll(1), "web1, which was enabled")
-	p.poll(2)
 	checkQuarantined("")
 	p.pollUntilAlarm("web1, which is quarantined")
 
@@ -197,6 +188,9 @@ func TestQuarantineSafetyLimits(t *testing.T) {
 	resume()
 	checkContains(t, p.poll(5), suspendedAlarm)
 	env.removeAgents(ctx, t, "spire", "web4")
+	for _, host := range []string{"spire", "web4"} { // OpenBao keeps their violations
+		must.Get(env.Network.Bao.Write(ctx, "auth/tpm/host/"+host+"/enable", nil))(t)
+	}
 	checkContains(t, p.poll(5), suspendedAlarm)
 	checkQuarantined("web1")
 

@@ -43,6 +43,7 @@ const (
 
 	AlarmAttestation    AlarmKind = "attestation"     // Keylime has stopped attesting a host
 	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
+	AlarmRestriction    AlarmKind = "restriction"     // OpenBao restricts a host because Keylime does not attest it
 	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
@@ -52,7 +53,7 @@ func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmNotServed, AlarmClock, AlarmLockout,
 		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmAttestation, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
-		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped,
+		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped, AlarmRestriction,
 	}
 }
 
@@ -69,6 +70,7 @@ func (s *State) raiseAlarms() {
 	if s.saved != nil && s.saved.readErr != nil {
 		s.raise(AlarmRenewal, alarm.Warning, "", "cannot read the saved status, so earlier failures may not be shown: "+s.saved.readErr.Error())
 	}
+	s.raiseRestrictionAlarm()
 	for _, entry := range s.Sets {
 		s.raiseDamageAlarms(entry)
 	}

@@ -42,6 +42,9 @@ func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.C
 		if err == nil {
 			err = step.Wrap(StepTPM, "", r.prover.ConfirmLogin())
 		}
+		if err == nil && role == r.agent.config.OpenBao.Role {
+			r.agent.recordRestriction(r.session)
+		}
 		r.tpmID = r.prover.TPMID()
 		step.ErrorOf(err).TPMID = r.tpmID
 		return err

@@ -49,7 +49,7 @@ func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 // CheckIn logs in between renewals, fetches the secrets, and sends the pending report if it has
 // changed. It also reads the allowed names from the host's PKI roles, so that the next reconcile
 // pass can compare them with the installed certificates. A secret that fails raises an alarm, but
-// does not cause an error.
+// does not cause an error. A restriction does, so that the next check-in follows soon.
 func (a *Agent) CheckIn(ctx context.Context) error {
 	// Poll the CAs before the login, so that even a host whose login is rejected follows a CA
 	// rotation.
@@ -81,6 +81,9 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 	resendErr := a.lookUpCertificates(ctx, session)
 	if !errors.Is(resendErr, errReportsUnsupported) {
 		err = errors.Join(err, resendErr)
+	}
+	if !IsRestricted(err) {
+		err = errors.Join(err, checkRestriction(session))
 	}
 	return err
 }

@@ -83,7 +83,7 @@ func resultOf(err error) Result {
 		return RenewalSucceeded
 	case step.ErrorOf(err).RolledBack:
 		return RenewalRolledBack
-	case IsMissingNames(err), errors.As(err, &baoErr) && (baoErr.Kind == bao.KindRefused || baoErr.Kind == bao.KindDenied || baoErr.Kind == bao.KindRejected):
+	case IsMissingNames(err), IsRestricted(err), errors.As(err, &baoErr) && (baoErr.Kind == bao.KindRefused || baoErr.Kind == bao.KindDenied || baoErr.Kind == bao.KindRejected):
 		return RenewalRefused
 	}
 	return RenewalFailed

@@ -41,8 +41,9 @@ type fakeBao struct {
 	paths       []string               // paths of all received requests
 	logins      []*attest.LoginRequest // received login requests
 
-	policies []string // policies of the issued tokens
-	roleJSON string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
+	policies    []string // policies of the issued tokens
+	restriction string   // cause for which tokens are restricted, or ""
+	roleJSON    string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
 	// rejectIntermediates, if set, is the rule under which a challenge request with EK
 	// intermediates is rejected.
 	rejectIntermediates attest.Rule
@@ -133,7 +134,7 @@ func (b *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 	switch action {
 	case "":
 		writeJSON(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
-			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"host": "spire"}}})
+			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, "host": "spire"}}})
 	case "cut":
 		panic(http.ErrAbortHandler)
 	case "redirect":

@@ -80,7 +80,7 @@ func (r *renewal) generateKeys(ctx context.Context) error {
 // sealKeys seals the keys that must be recovered after a reboot. All keys get the same PCR policy.
 func (r *renewal) sealKeys(ctx context.Context) error {
 	r.stopwatch.begin(StepKey)
-	orders := slices.DeleteFunc(slices.Clone(r.orders), func(o *order) bool { return o.mode != issuer.ModeSealed || o.noNamesErr != nil })
+	orders := slices.DeleteFunc(slices.Clone(r.orders), func(o *order) bool { return o.mode != issuer.ModeSealed || o.dropErr != nil })
 	if len(orders) == 0 {
 		return nil
 	}

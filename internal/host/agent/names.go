@@ -47,6 +47,9 @@ func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *confi
 	if !c.NamesFromRole() {
 		return c, nil
 	}
+	if err := checkRestrictionFor(session, c); err != nil {
+		return c, err
+	}
 	role, err := a.bao.ReadPKIRole(ctx, session, c.Path, c.PKIRole(session.Host))
 	if err != nil && !IsRejected(err) {
 		return c, err

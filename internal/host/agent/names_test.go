@@ -151,8 +151,8 @@ func TestRejectedNameIsRetriedOnce(t *testing.T) {
 		t.Errorf("%v after %v", err, s.paths)
 	}
 	s.roleJSON = ""
-	if err := r.signCertificates(t.Context()); err != nil || !IsMissingNames(o.noNamesErr) {
-		t.Errorf("a role that is gone meanwhile: %v, %v", err, o.noNamesErr)
+	if err := r.signCertificates(t.Context()); err != nil || !IsMissingNames(o.dropErr) {
+		t.Errorf("a role that is gone meanwhile: %v, %v", err, o.dropErr)
 	}
 }
 

@@ -57,7 +57,7 @@ type renewal struct {
 	tpmID      attest.TPMID // TPM ID that was sent to OpenBao
 	installed  []string     // names of the certificates that this renewal has installed
 	rolledBack []string     // names of the certificates whose earlier installation was rolled back
-	failed     []string     // names of the certificates that had no names, or could not be installed
+	failed     []string     // names of the certificates that were dropped, or could not be installed
 
 	resealSecrets bool  // whether to reseal unchanged secrets; false outside a renewal
 	secretsErr    error // errors from fetchSecrets
@@ -73,7 +73,7 @@ type order struct {
 	key        *issuer.Key
 	sealedKey  []byte // TPM-sealed copy of the key, for use after a reboot
 	issued     *issuer.Issued
-	noNamesErr error // set if the PKI role lists no names, in which case the order is dropped
+	dropErr    error // set if the PKI role lists no names or the host is restricted, which drops the order
 }
 
 func (a *Agent) newRenewal(reasons ...Reason) *renewal {
@@ -159,20 +159,21 @@ func (r *renewal) obtainCertificates(ctx context.Context) error {
 }
 
 // installAndVerify installs the issued certificates, reloads their services, and verifies what the
-// services present. If some certificates were skipped because their PKI roles list no names, it returns
-// both an outcome and an error.
+// services present. If only some orders were dropped, it returns both an outcome and an error.
 func (r *renewal) installAndVerify(ctx context.Context) (*Outcome, error) {
 	issuedAt := r.agent.now()
-	noNamesErr := r.dropOrdersWithoutNames(ctx)
-	if len(r.orders) == 0 {
-		return nil, noNamesErr
+	dropErr := r.dropUnsignedOrders(ctx)
+	if len(r.orders) == 0 && !r.isForRoot() { // a push agent needs its new root even if all orders were dropped
+		return nil, dropErr
 	}
 	outcome, err := r.deploy(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r.completeOutcome(ctx, outcome, issuedAt)
-	return outcome, noNamesErr
+	if len(r.orders) > 0 {
+		r.completeOutcome(ctx, outcome, issuedAt)
+	}
+	return outcome, dropErr
 }
 
 // includesCertificate reports whether reasons call for renewing a certificate. An empty list
@@ -219,6 +220,13 @@ func (r *renewal) createOrders(ctx context.Context) error {
 		return nil
 	}
 	return busyErr
+}
+
+// isForRoot reports whether the reasons of the renewal include a root.
+func (r *renewal) isForRoot() bool {
+	return slices.ContainsFunc(r.agent.config.Certificates, func(c config.Certificate) bool {
+		return c.Usage() == config.UsageRoot && includesCertificate(r.reasons, c.Name)
+	})
 }
 
 func (r *renewal) addOrders(s certSet, names ...string) {
@@ -277,7 +285,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 		saved.Failure = a.describeFailure(err)
 		saved.FailedCertificates = slices.Concat(r.failed, r.rolledBack)
 		saved.Clock = cmp.Or(a.clockOffset(), saved.Clock)
-		if outcome != nil { // also true for a partial failure in which some PKI roles listed no names
+		if outcome != nil { // also true for a partial failure in which some orders were dropped
 			saved.addOutcome(outcome)
 		}
 		if r.session != nil {

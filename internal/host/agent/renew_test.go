@@ -55,8 +55,8 @@ func TestMissingNamesBlockSetOnlyIfFilesAreUnusable(t *testing.T) {
 	wantOrders := func(want int) {
 		t.Helper()
 		set := a.sets()[0]
-		r := a.newRenewalWithOrders(&order{cert: set.certs[0], set: set, noNamesErr: errNoNames}, &order{cert: &config.Certificate{Name: "verifier"}, set: set})
-		if err := r.dropOrdersWithoutNames(t.Context()); len(r.orders) != want || err == nil {
+		r := a.newRenewalWithOrders(&order{cert: set.certs[0], set: set, dropErr: errNoNames}, &order{cert: &config.Certificate{Name: "verifier"}, set: set})
+		if err := r.dropUnsignedOrders(t.Context()); len(r.orders) != want || err == nil {
 			t.Errorf("%d orders are left, want %d: %v", len(r.orders), want, err)
 		}
 	}

@@ -126,6 +126,11 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 	if len(a.config.Secrets) == 0 {
 		return nil
 	}
+	if err := checkRestriction(r.session); err != nil {
+		a.secrets().RevokeAll(err.Error())
+		r.secretsErr = step.Wrap(StepLogin, "", err)
+		return nil //nolint:nilerr // see above
+	}
 	result := a.secrets().Sync(ctx, secrets.Login{
 		Client:   a.bao,
 		Session:  r.session,

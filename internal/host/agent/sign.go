@@ -35,8 +35,8 @@ func (r *renewal) signCertificates(ctx context.Context) error {
 		}
 		if err == nil {
 			results = append(results, s)
-		} else if IsMissingNames(err) { // drop only this order, and continue with the others
-			o.noNamesErr = err
+		} else if IsMissingNames(err) || IsRestricted(err) { // drop only this order, and continue with the others
+			o.dropErr = err
 			err = nil
 		}
 		return err
@@ -91,6 +91,9 @@ var usageByConfigValue = map[string]issuer.Usage{config.UsageServer: issuer.Serv
 
 func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingResult, error) {
 	r.stopwatch.begin(StepSign)
+	if err := checkRestrictionFor(r.session, o.cert); err != nil {
+		return nil, step.Wrap(StepSign, o.cert.Name, err)
+	}
 	c, err := r.resolveFromRole(ctx, o.cert)
 	if err != nil {
 		return nil, step.Wrap(StepSign, c.Name, err)
@@ -109,21 +112,21 @@ func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingRes
 	return &signingResult{o, request, issuer.Reply{Certificate: signed.Certificate, IssuingCA: signed.IssuingCA, CAChain: signed.CAChain}}, nil
 }
 
-// dropOrdersWithoutNames removes the orders whose PKI roles list no names, and returns their
-// errors. Normally the installed certificate is carried over instead. If it is missing or damaged,
-// all orders of its certificate set are removed.
-func (r *renewal) dropOrdersWithoutNames(ctx context.Context) (err error) {
+// dropUnsignedOrders removes the orders that have a dropErr, and returns those errors. Normally the
+// installed certificate is carried over instead. If it is missing or damaged, all orders of its
+// certificate set are removed.
+func (r *renewal) dropUnsignedOrders(ctx context.Context) (err error) {
 	blockedSets := map[string]bool{}
 	for _, o := range r.orders {
-		if o.noNamesErr != nil {
-			r.agent.log.Warn("cannot renew a certificate", "certificate", o.cert.Name, "cause", o.noNamesErr)
-			err = errors.Join(err, o.noNamesErr)
+		if o.dropErr != nil {
+			r.agent.log.Warn("cannot renew a certificate", "certificate", o.cert.Name, "cause", o.dropErr)
+			err = errors.Join(err, o.dropErr)
 			damaged, checkErr := o.set.installer.DamagedCertificates(ctx, []install.Item{o.set.item(o.cert.Name)})
 			blockedSets[o.set.name] = blockedSets[o.set.name] || checkErr != nil || len(damaged) > 0
 		}
 	}
 	r.orders = slices.DeleteFunc(r.orders, func(o *order) bool {
-		drop := o.noNamesErr != nil || blockedSets[o.set.name]
+		drop := o.dropErr != nil || blockedSets[o.set.name]
 		if drop {
 			r.agent.markForRetry(o.cert.Name)
 			r.failed = append(r.failed, o.cert.Name)

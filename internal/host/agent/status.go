@@ -48,6 +48,9 @@ type Record struct {
 	KeyModeReasons map[string]string `json:"auto,omitempty"`    // why key = "auto" chose its mode, keyed by certificate name
 	Failure        *Failure          `json:"failure,omitempty"` // nil if the last attempt succeeded
 
+	// Restriction is the cause for which the last login got a restricted token, or "".
+	Restriction string `json:"restriction,omitempty"`
+
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // chains from issuer to root, keyed by certificate name
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // token policies that come from the host's identity entity
 	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // expiry of each CRL that had expired at the last success, keyed by PKI mount

@@ -71,7 +71,8 @@ type Daemon struct {
 	// CheckFatal, if set, is called before each reconcile pass. It returns an error if the process
 	// must restart.
 	CheckFatal func() error
-	// OnReportChange, if set, is called when a reconcile pass finds a change to report to OpenBao.
+	// OnReportChange, if set, is called when a reconcile pass finds a change to report to OpenBao, or
+	// a restriction.
 	OnReportChange func()
 
 	// OnReconcile, if set, is called with the state after each reconcile pass, unless a renewal is
@@ -146,7 +147,8 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	if err != nil {
 		d.retry.logError(d.Log, "cannot read the installed certificates", agent.EventFailed, err, minAttemptInterval)
 	}
-	if state.ReportChanged && d.OnReportChange != nil {
+	// Check-ins notice the end of a restriction, and repeat quickly once one of them has met it.
+	if (state.ReportChanged || state.Restriction != "") && d.OnReportChange != nil {
 		d.OnReportChange()
 	}
 	d.plan = state.Next
@@ -311,6 +313,9 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 	d.notBefore = max(start+minAttemptInterval, failedAt+delay)
 	if statusErr == nil && status.Usable(d.Clock.Now()) {
 		d.boot.release("the installed certificates are valid")
+	}
+	if agent.IsRestricted(err) {
+		d.boot.release("the Keylime agent must start before the host gets its certificates")
 	}
 }
 

@@ -191,6 +191,7 @@ func TestRetryDelayDependsOnError(t *testing.T) {
 		wantMin, wantMax time.Duration
 	}{
 		{pendingErr, 0, pendingApprovalDelay, pendingApprovalDelay},
+		{&bao.Error{Op: "login", Kind: bao.KindRefused, Rule: attest.RuleUnattested}, 0, restrictedDelay, restrictedDelay},
 		{notServedErr, 0, time.Minute, initialMaxDelay},
 		{errors.New("disk full"), 0, time.Minute, initialMaxDelay},
 		{errors.New("disk full"), 4 * time.Second, time.Minute, time.Minute},

@@ -21,6 +21,7 @@ const (
 	maxDelay             = 30 * time.Minute // upper bound of any backoff delay
 	rejectedDelay        = time.Hour        // delay after a rejection, which only an operator can resolve
 	pendingApprovalDelay = 5 * time.Minute
+	restrictedDelay      = 2 * time.Minute // delay during a restriction, which ends without an operator
 	maxExpiredInterval   = 5 * time.Minute // longest time between two attempts once a certificate has expired
 	maxRetryAfter        = time.Hour       // upper bound for a server's Retry-After
 )
@@ -78,6 +79,10 @@ func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidi
 	case agent.IsNotServed(err):
 		message = "the service did not present the new certificate, so it was rolled back (a copy is kept as refused-NNNNNN in the state directory)"
 		event = agent.EventNotServed
+	case agent.IsRestricted(err):
+		delay = restrictedDelay
+		message = "waiting until Keylime attests this host"
+		event = agent.EventRefused
 	case agent.IsRejected(err):
 		delay = rejectedDelay
 		message = "OpenBao refused the request; an operator needs to fix the cause"

@@ -120,7 +120,7 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 	for _, c := range a.Config().Certificates {
 		names = append(names, c.Name)
 	}
-	if err := j.renew(ctx, a, names); err != nil {
+	if err := j.renew(ctx, a, names); err != nil && !j.mayFinishLater(a, err) {
 		return nil, err
 	}
 	result, err := buildResult(ctx, a, h.renewer)
@@ -128,6 +128,18 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 		return nil, err
 	}
 	return result, h.renewer.startAndEnable(ctx)
+}
+
+// mayFinishLater reports whether a renewal has failed only because OpenBao restricts the host, and has
+// installed all that Keylime needs. The host gets its other certificates once it is attested, which may
+// depend on this join, as after a reinstallation.
+func (j *Join) mayFinishLater(a *agent.Agent, err error) bool {
+	certs := slices.DeleteFunc(a.State().Certificates, func(c agent.Certificate) bool { return !inKeylimeSet(*c.Config) })
+	if !agent.IsRestricted(err) || len(certs) == 0 || slices.ContainsFunc(certs, func(c agent.Certificate) bool { return c.Serial == "" }) {
+		return false
+	}
+	j.Log.Warn("the other certificates will be installed once Keylime attests this host", "cause", err)
+	return true
 }
 
 // enableKeylime enables Keylime's units. It runs after the last step that can cause a rollback.

@@ -65,7 +65,8 @@ func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan, previou
 	if err != nil {
 		return nil, err
 	}
-	if err := j.renew(ctx, a, p.renew); err != nil {
+	removesCertificates := len(p.vacate)+len(p.remove) > 0 // their successors must be verified first
+	if err := j.renew(ctx, a, p.renew); err != nil && (removesCertificates || !j.mayFinishLater(a, err)) {
 		return a, err
 	}
 	if err := checkChangedSecrets(a.State().Secrets, p.settings); err != nil {

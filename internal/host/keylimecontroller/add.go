@@ -205,7 +205,8 @@ func (p *poll) prepareDelete(ctx context.Context, h *hostState) (probe.AgentStat
 		return probe.AgentStatus{}, fmt.Errorf("store the agent's policies in OpenBao: %w", err)
 	}
 	current, err := p.keylime.Verifier.Agent(ctx, h.status.UUID)
-	if err == nil && current.Verdict == probe.VerdictFailed && !h.resetPending && p.examineEvidence(ctx, h.status.UUID, current) != powerLoss {
+	isExcused := h.resetPending && h.agent.Verdict == probe.VerdictFailed
+	if err == nil && current.Verdict == probe.VerdictFailed && !isExcused && p.examineEvidence(ctx, h.status.UUID, current) != powerLoss {
 		return current, errNotReady // the agent has failed since this poll listed it
 	}
 	return current, err

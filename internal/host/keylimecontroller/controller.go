@@ -82,8 +82,9 @@ type Controller struct {
 
 	suspendedInOpenBao bool // whether quarantines were suspended at the last read
 
-	duplicateHosts []string       // names of the hosts whose TPM has registered more than one agent
-	savedAlarms    *[]agent.Alarm // nil until this process has saved alarms
+	duplicateHosts    []string       // names of the hosts whose TPM has registered more than one agent
+	restrictionAlarms []agent.Alarm  // from the last read of OpenBao
+	savedAlarms       *[]agent.Alarm // nil until this process has saved alarms
 }
 
 // New returns a controller that is idle until [Controller.SetTenant] is called. The hint function
@@ -135,7 +136,7 @@ func (c *Controller) switchTo(tenant Tenant) {
 func (c *Controller) Run(ctx context.Context) {
 	timer := time.NewTimer(followUpDelay)
 	defer timer.Stop()
-	var lastCountedAt time.Time // end of the last poll that counted toward a quarantine
+	var nextCountedAt time.Time // when the next regular poll is due
 	for {
 		select {
 		case <-ctx.Done():
@@ -143,6 +144,7 @@ func (c *Controller) Run(ctx context.Context) {
 		case tenant := <-c.tenantUpdates:
 			c.switchTo(tenant)
 			if tenant != nil {
+				nextCountedAt = earliest(nextCountedAt, time.Now().Add(c.interval))
 				timer.Reset(min(followUpDelay, c.interval))
 			}
 			continue
@@ -151,20 +153,29 @@ func (c *Controller) Run(ctx context.Context) {
 		if c.tenant == nil {
 			continue
 		}
-		// Follow-up polls do not count toward a quarantine. Otherwise three failed polls could be
-		// only seconds apart.
-		countFailures := time.Since(lastCountedAt) >= c.interval
+		// Follow-up polls are only seconds apart, so they neither confirm a violation nor use up a grace period.
+		countFailures := !time.Now().Before(nextCountedAt)
 		followUp := c.poll(ctx, countFailures)
 		if countFailures {
-			lastCountedAt = time.Now()
+			nextCountedAt = time.Now().Add(c.nextInterval())
 		}
-		delay := c.interval - time.Since(lastCountedAt)
+		delay := time.Until(nextCountedAt)
 		if followUp {
 			delay = min(delay, followUpDelay)
 		}
 		timer.Reset(delay)
 	}
 }
+
+// nextInterval returns the time between the regular poll that has just ended and the next.
+func (c *Controller) nextInterval() time.Duration {
+	if c.quarantines.awaitsConfirmation() {
+		return min(c.interval, confirmationDelay)
+	}
+	return c.interval
+}
+
+func earliest(times ...time.Time) time.Time { return slices.MinFunc(times, time.Time.Compare) }
 
 // Poll runs one poll immediately. It must not be called concurrently with Run.
 func (c *Controller) Poll(ctx context.Context) {
@@ -199,7 +210,7 @@ func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool)
 		return c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
 			defer p.close()
 			err := p.run(ctx, tenant)
-			if p.agents != nil && quarantineEnabled && countFailures {
+			if p.hasVerdicts() && quarantineEnabled && countFailures {
 				p.quarantineFailingHosts(ctx)
 			}
 			return err
@@ -208,8 +219,8 @@ func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool)
 	if ctx.Err() != nil {
 		return false
 	}
-	if p.agents == nil && quarantineEnabled && countFailures {
-		c.quarantines.countUnansweredPoll()
+	if !p.hasVerdicts() && quarantineEnabled && countFailures {
+		c.quarantines.countPoll(nil, false, false)
 	}
 	if errors.Is(err, install.ErrNotInstalled) { // the renewal loop already reports a missing tenant certificate
 		return false
@@ -219,6 +230,7 @@ func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool)
 	}
 	c.pollFailed = err != nil
 	p.trackLapses(countFailures)
+	p.trackRestrictions()
 	c.raiseAlarms()
 	c.log.Debug("polled Keylime", "duration", time.Since(start), "agents", len(p.agents))
 	return p.followUp
@@ -254,7 +266,7 @@ func (p *poll) quarantineFailingHosts(ctx context.Context) {
 		binding, err := p.identifyFailingAgent(ctx, uuid)
 		return binding.TPMID, err
 	}
-	p.quarantines.countPoll(p.violations())
+	p.quarantines.countPoll(p.violators(), p.agents != nil, p.fleet != nil)
 	tooMany := p.hasTooManyViolations()
 	p.updateSuspension(tooMany)
 	if !tooMany {
@@ -285,7 +297,7 @@ func (c *Controller) raiseAlarms() {
 	if c.savedAlarms == nil && !c.hasEnoughPolls() {
 		return // keep the previous process's alarms until there are enough polls
 	}
-	alarms := slices.Concat(c.quarantines.alarms(), c.lapses.alarms())
+	alarms := slices.Concat(c.quarantines.alarms(), c.lapses.alarms(), c.restrictionAlarms)
 	if len(c.duplicateHosts) > 0 {
 		reason := "a second Keylime agent has registered with the TPM of " + joinFirstFew(c.duplicateHosts, ", ")
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicateAgent, Level: alarm.Warning, Reason: reason})

@@ -25,17 +25,18 @@ func TestFailedReadChangesNothing(t *testing.T) {
 	})
 }
 
-func TestQuarantineNeedsThreePollsWithViolation(t *testing.T) {
+func TestQuarantineNeedsSecondPollWithViolation(t *testing.T) {
 	checkOutcomes(t, map[string]string{
-		"violation poll poll":                "failing violation QUARANTINE:web",
-		"violation poll reload poll":         "failing violation QUARANTINE:web",
-		"violation poll follow-up":           "failing violation",
-		"violation poll poll verifier-down":  "poll-failed failing violation",
-		"violation quarantine-off poll poll": "failing violation",
-		"bad-quote poll poll":                "failing",
+		"violation":                     "failing violation",
+		"violation poll":                "failing violation QUARANTINE:web",
+		"violation poll reload":         "failing violation QUARANTINE:web",
+		"violation poll verifier-down":  "poll-failed failing violation",
+		"violation quarantine-off poll": "failing violation",
+		"bad-quote poll poll":           "failing",
 
-		"violation poll poll quarantine-off reload poll quarantine-on reload": "failing violation",
-		"violation poll poll new-settings reset poll violation":               "failing violation DELETE ADD",
+		"poll violation follow-up":                                       "failing violation",
+		"violation poll quarantine-off reload poll quarantine-on reload": "failing violation",
+		"violation poll new-settings reset poll violation":               "failing violation DELETE ADD",
 	})
 }
 
@@ -86,7 +87,7 @@ func TestRejectedHostPollsOnlyForQuarantine(t *testing.T) {
 	}
 }
 
-func TestOnlyRegularPollsAdvanceFailureWindow(t *testing.T) {
+func TestOnlyRegularPollsAreCounted(t *testing.T) {
 	for steps, want := range map[string]struct{ polls, answered int }{
 		"poll follow-up":               {2, 2},
 		"verifier-down poll follow-up": {2, 0},

@@ -12,9 +12,10 @@
 //   - Compute each host's state (host.go, enforced.go, stall.go, imalog.go).
 //   - Add the agents that are new, have new settings, have lost power, or were given up as
 //     unreachable (add.go, policies.go, rollout.go).
-//   - Report the changes to OpenBao, and raise an alarm for unattested hosts (lapses.go).
-//   - If quarantine = true, request a quarantine for hosts with a proven violation (quarantine.go,
-//     suspension.go).
+//   - Report the changes to OpenBao, and raise alarms for unattested and restricted hosts (lapses.go,
+//     restrictions.go).
+//   - If quarantine = true, request a quarantine for hosts with a proven violation (violations.go,
+//     quarantine.go, suspension.go).
 //
 // The controller modifies Keylime only for hosts with an "attest" setting in fleet.toml. Unless an
 // operator has requested a reset, the only failure that it clears is one from a power loss. It

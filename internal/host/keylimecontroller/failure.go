@@ -137,18 +137,3 @@ func (h *hostState) applyDiagnosis(d diagnosis) {
 	case unexplained:
 	}
 }
-
-// violations returns the verifier's reason for each proven violation, keyed by agent UUID. It omits
-// verdicts that an operator has asked to clear.
-func (p *poll) violations() map[string]string {
-	reasons := map[string]string{}
-	for uuid, d := range p.diagnoses {
-		agent := p.agents[uuid]
-		stored := p.storedHosts[uuid]
-		resetPending := stored.NeedsAdd() && stored.Settings.Reset && markerOf(agent).Revision != stored.Settings.Revision
-		if d == violation && !resetPending {
-			reasons[uuid] = agent.Reason
-		}
-	}
-	return reasons
-}

@@ -45,14 +45,16 @@ type fleetStep func(*testFleet)
 // fleetSteps are the named steps that scenarios combine. Most of them change the host web.
 var fleetSteps = map[string]fleetStep{
 	// The controller.
-	"poll":           (*testFleet).poll,
-	"restart":        (*testFleet).restartController,
-	"follow-up":      func(f *testFleet) { f.controller.poll(f.t.Context(), false) },
-	"reload":         func(f *testFleet) { f.controller.SetTenant(&f.memoryTenant) },
-	"quarantine-off": func(f *testFleet) { f.mayQuarantine = false },
-	"quarantine-on":  func(f *testFleet) { f.mayQuarantine = true },
-	"no-certificate": func(f *testFleet) { f.keylimeErr = install.ErrNotInstalled },
-	"backing-off":    func(f *testFleet) { f.controller.rejectedUntil = time.Now().Add(time.Hour) },
+	"poll":             (*testFleet).poll,
+	"restart":          (*testFleet).restartController,
+	"follow-up":        func(f *testFleet) { f.controller.poll(f.t.Context(), false) },
+	"keeps-violations": func(f *testFleet) { f.stored.Clock = new(keylimestate.ClockStatus) },
+	"recorded":         func(f *testFleet) { f.web().Violation = &keylimestate.Violation{Reason: "bad file"} },
+	"reload":           func(f *testFleet) { f.controller.SetTenant(&f.memoryTenant) },
+	"quarantine-off":   func(f *testFleet) { f.mayQuarantine = false },
+	"quarantine-on":    func(f *testFleet) { f.mayQuarantine = true },
+	"no-certificate":   func(f *testFleet) { f.keylimeErr = install.ErrNotInstalled },
+	"backing-off":      func(f *testFleet) { f.controller.rejectedUntil = time.Now().Add(time.Hour) },
 	"canceled-poll": func(f *testFleet) {
 		ctx, cancel := context.WithCancel(f.t.Context())
 		cancel()

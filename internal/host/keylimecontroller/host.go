@@ -98,7 +98,9 @@ func (p *poll) observe(stored keylimestate.Host) *hostState {
 	} else {
 		p.observeAgent(h, uuid)
 	}
-	h.resetPending = h.needsAdd() && h.Settings.Reset
+	// The auth method cancels a reset when it learns of a violation that the operator did not know of.
+	isNewViolation := p.keepsViolations() && h.status.Violation && !h.Status.Violation
+	h.resetPending = h.needsAdd() && h.Settings.Reset && !isNewViolation
 	others := slices.DeleteFunc(slices.Clone(h.registeredUUIDs), func(other string) bool { return other == h.status.UUID })
 	if len(others) > 0 && h.status.State != keylimestate.Deleted {
 		h.status.ExtraUUID = others[0]

@@ -34,14 +34,14 @@ func TestManuallyAddedAgentMustProveItsTPM(t *testing.T) {
 
 func TestQuarantineNamesOnlyTheProvenTPM(t *testing.T) {
 	checkOutcomes(t, map[string]string{
-		"violation db-takes-uuid poll poll":  "failing violation QUARANTINE:web",
-		"violation poll poll registrar-down": "poll-failed failing violation QUARANTINE:web",
+		"violation db-takes-uuid poll poll": "failing violation QUARANTINE:web",
+		"violation poll registrar-down":     "poll-failed failing violation QUARANTINE:web",
 
-		"by-hand violation poll poll":                         "failing violation QUARANTINE:web",
-		"by-hand violation poll poll db-takes-uuid":           "failing unverified",
-		"by-hand violation poll poll registration-unreadable": "failing violation",
-		"by-hand violation poll poll registrar-down":          "poll-failed failing violation",
-		"by-hand violation verifier-has-other-ak poll poll":   "failing unverified",
+		"by-hand violation poll":                            "failing violation QUARANTINE:web",
+		"by-hand violation poll db-takes-uuid":              "failing unverified",
+		"by-hand violation poll registration-unreadable":    "failing violation",
+		"by-hand violation poll registrar-down":             "poll-failed failing violation",
+		"by-hand violation verifier-has-other-ak poll poll": "failing unverified",
 
 		"by-hand openbao-down violation poll machine-down poll":                                     "QUARANTINE:web",
 		"by-hand openbao-down violation poll verifier-down poll keylime-recovers machine-down poll": "QUARANTINE:web",

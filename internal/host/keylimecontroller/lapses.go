@@ -149,6 +149,8 @@ func (h *hostState) lapse() lapse {
 		return lapse{label: stalledLabel, detail: s.Detail}
 	case s.State != keylimestate.Attested:
 		return lapseForState(s.State, cmp.Or(s.Reason, s.Detail))
+	case h.Violation != nil && h.OpenViolation() != nil:
+		return lapse{label: "earlier violation", detail: h.Violation.Reason}
 	case s.Drifted:
 		return lapse{label: "changed in the verifier"}
 	case s.IMA == keylimestate.IMANoPrograms:

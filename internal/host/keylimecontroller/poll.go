@@ -35,6 +35,8 @@ type poll struct {
 	apiVersion string // current API version of a verifier in pull mode
 	rollout    *rollout
 
+	forgetsFailures bool // see [keylimestate.Poll]
+
 	// policyNames caches its result, so it sends at most one request per poll.
 	policyNames func() ([]string, error)
 
@@ -132,7 +134,24 @@ func (p *poll) readVerifier(ctx context.Context) error {
 	}
 	maps.DeleteFunc(agents, func(uuid string, _ probe.AgentStatus) bool { return !keylimestate.ValidUUID(uuid) })
 	p.agents = agents
+	p.forgetsFailures = p.isOldPushVerifier(ctx)
 	return nil
+}
+
+// isOldPushVerifier reports whether the verifier has push agents, and is older than Keylime 7.14.3.
+// Such a verifier reveals no version, but lacks the API version of that release.
+func (p *poll) isOldPushVerifier(ctx context.Context) bool {
+	const apiOfFixedRelease = "/v2.6"
+	for uuid, agent := range p.agents {
+		if agent.Push {
+			if !probe.NotFound(p.keylime.Verifier.Results(ctx, apiOfFixedRelease+"/agents/"+uuid, nil)) {
+				return false
+			}
+			_, err := p.keylime.Verifier.Agent(ctx, uuid) // the agent may just have been deleted
+			return err == nil
+		}
+	}
+	return false
 }
 
 func (p *poll) readRegistrar(ctx context.Context) error {
@@ -254,6 +273,7 @@ func machineSortKey(m keylimestate.Machine) int {
 // error.
 func (p *poll) summary(err error) *keylimestate.Poll {
 	summary := &keylimestate.Poll{Interval: int(p.interval / time.Second), APIVersion: p.apiVersion}
+	summary.ForgetsFailures = p.forgetsFailures && p.keepsViolations() // an earlier auth method rejects the field
 	if err != nil {
 		summary.Error = normalizeErrorText(err.Error())
 	}

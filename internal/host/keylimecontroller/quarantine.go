@@ -19,18 +19,20 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// Quarantine thresholds, all measured in polls.
 const (
-	failureThreshold     = 3  // failures within the window that trigger a quarantine request
-	failureWindow        = 5  // number of recent polls in which failures are counted
-	requestIntervalPolls = 10 // delay before repeating a request, in case the host was re-enabled
+	// confirmationDelay is the time between the poll that finds a violation and the poll that requests
+	// the quarantine. In that time, a bad policy shows on other hosts too, which suspends quarantines.
+	confirmationDelay = 30 * time.Second
+
+	// requestIntervalPolls is the delay before repeating a request, in case the host was re-enabled.
+	requestIntervalPolls = 10
 )
 
 // maxQuarantineRequests is the maximum number of quarantine requests in one poll.
 const maxQuarantineRequests = 32
 
-// quarantineTracker counts proven policy violations and decides when to request a quarantine. The auth
-// method separately limits the number of quarantines per hour.
+// quarantineTracker decides when to request a quarantine for a proven policy violation. The auth method
+// separately limits the number of quarantines per hour.
 type quarantineTracker struct {
 	log  *slog.Logger
 	hint func(error) string
@@ -41,21 +43,18 @@ type quarantineTracker struct {
 	suspended     bool
 }
 
-// failingAgent is an agent that has failed within the last failureWindow polls.
+// failingAgent is an agent with a proven violation that no operator has cleared.
 type failingAgent struct {
-	uuid, reason    string
-	failures        []failure // failures within the window, oldest first
-	nextRequestPoll int       // poll number from which the next request may be sent
-	hostBlocked     bool      // OpenBao last reported the host as quarantined or disabled
+	violator
+	uuid                string
+	since               time.Time // when a poll first found the violation
+	firstPoll, lastPoll int       // numbers of the first and the latest poll that found it
+	nextRequestPoll     int       // poll number from which the next request may be sent
+	hostBlocked         bool      // OpenBao last reported the host as quarantined or disabled
 
 	// level and outcome describe the result of the last request, for use in the alarm.
 	level   alarm.Level
 	outcome string
-}
-
-type failure struct {
-	poll int
-	at   time.Time
 }
 
 type (
@@ -72,8 +71,12 @@ func newQuarantineTracker(log *slog.Logger, hint func(error) string) *quarantine
 
 func (q *quarantineTracker) reset() { *q = *newQuarantineTracker(q.log, q.hint) }
 
-// forget discards the failures of an agent that was re-added or deleted.
-func (q *quarantineTracker) forget(uuid string) { delete(q.failing, uuid) }
+// forget discards the violation of an agent that was re-added or deleted, unless OpenBao has recorded it.
+func (q *quarantineTracker) forget(uuid string) {
+	if a := q.failing[uuid]; a != nil && !a.isRecorded() {
+		delete(q.failing, uuid)
+	}
+}
 
 func (q *quarantineTracker) isHostBlocked(uuid string) bool {
 	return q.failing[uuid] != nil && q.failing[uuid].hostBlocked
@@ -90,34 +93,37 @@ func (q *quarantineTracker) setSuspended(suspended bool) {
 	q.suspended = suspended
 }
 
-// countUnansweredPoll records a poll in which the verifier did not respond.
-func (q *quarantineTracker) countUnansweredPoll() { q.polls++ }
-
-// countPoll records a poll in which the verifier responded. failing maps the UUID of each failed
-// agent to the reason.
-func (q *quarantineTracker) countPoll(failing map[string]string) {
+// countPoll records the violators that a poll has found, keyed by agent UUID. It forgets an earlier
+// violator only if the poll has read the source of that violation.
+func (q *quarantineTracker) countPoll(violators map[string]violator, readVerifier, readOpenBao bool) {
 	q.polls++
-	q.answeredPolls++
-	for uuid, reason := range failing {
+	if readVerifier {
+		q.answeredPolls++
+	}
+	for uuid, v := range violators {
 		a := q.failing[uuid]
 		if a == nil {
-			a = &failingAgent{uuid: uuid}
+			a = &failingAgent{uuid: uuid, since: time.Now(), firstPoll: q.polls}
 			q.failing[uuid] = a
 		}
-		a.reason = reason
-		a.failures = append(a.failures, failure{q.polls, time.Now()})
+		a.violator = v
+		a.lastPoll = q.polls
 	}
 	maps.DeleteFunc(q.failing, func(_ string, a *failingAgent) bool {
-		a.failures = slices.DeleteFunc(a.failures, func(f failure) bool { return f.poll <= q.polls-failureWindow })
-		return len(a.failures) == 0
+		return a.lastPoll != q.polls && (a.isRecorded() && readOpenBao || !a.isRecorded() && readVerifier)
 	})
 }
 
-// sendDueRequests sends a quarantine request for each agent that has reached the failure threshold
-// and also failed in this poll. It starts with the agents that have waited longest.
+// awaitsConfirmation reports whether the latest poll has found a new violation.
+func (q *quarantineTracker) awaitsConfirmation() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool { return a.firstPoll == q.polls })
+}
+
+// sendDueRequests sends a quarantine request for each violation that an earlier poll has found, and
+// that still stands. It starts with the agents that have waited longest.
 func (q *quarantineTracker) sendDueRequests(ctx context.Context, find findTPMFunc, send sendRequestFunc) {
 	due := slices.DeleteFunc(slices.Collect(maps.Values(q.failing)), func(a *failingAgent) bool {
-		return len(a.failures) < failureThreshold || a.failures[len(a.failures)-1].poll != q.polls || a.nextRequestPoll > q.polls
+		return a.firstPoll == q.polls || a.lastPoll != q.polls || a.nextRequestPoll > q.polls
 	})
 	slices.SortFunc(due, func(a, b *failingAgent) int {
 		return cmp.Or(cmp.Compare(a.nextRequestPoll, b.nextRequestPoll), cmp.Compare(a.uuid, b.uuid))
@@ -151,14 +157,17 @@ func stopAfterFirstError(send sendRequestFunc) sendRequestFunc {
 }
 
 func (q *quarantineTracker) requestQuarantine(ctx context.Context, a *failingAgent, find findTPMFunc, send sendRequestFunc) error {
-	id, err := find(ctx, a.uuid)
-	if err != nil {
-		return err
-	}
 	r := quarantine.Request{
-		TPMID:      id,
-		Reason:     fmt.Sprintf("failed Keylime attestation (%d of %d polls): %s", len(a.failures), failureWindow, a.reason),
-		FailingFor: int(time.Since(a.failures[0].at)/time.Second) + 1,
+		TPMID:      a.recordedTPM,
+		Reason:     "failed Keylime attestation: " + a.reason,
+		FailingFor: int(time.Since(a.since)/time.Second) + 1,
+	}
+	if !a.isRecorded() {
+		id, err := find(ctx, a.uuid)
+		if err != nil {
+			return err
+		}
+		r.TPMID = id
 	}
 	response, err := send(ctx, r)
 	if err != nil && a.hostBlocked && !isRejection(err) {
@@ -192,7 +201,8 @@ func (q *quarantineTracker) recordResponse(a *failingAgent, r quarantine.Request
 		a.outcome = response.Host + ", which stays active because attestation depends on it"
 	case quarantine.Enabled:
 		a.outcome = response.Host + ", which was enabled and is about to be quarantined again"
-		a.failures = nil
+		a.since = time.Now()
+		a.firstPoll = q.polls
 		a.nextRequestPoll = 0
 	case quarantine.Unknown:
 		a.outcome = fmt.Sprintf("agent %s, but no host has %s among its tpm_ids", a.uuid, r.TPMID)
@@ -229,7 +239,7 @@ func (q *quarantineTracker) recordError(a *failingAgent, err error) {
 
 // hasEnoughPolls reports whether enough polls have run since startup for the alarms to be complete.
 func (q *quarantineTracker) hasEnoughPolls() bool {
-	return q.answeredPolls >= failureThreshold
+	return q.answeredPolls >= 2 // the second poll sends the requests whose outcomes the alarms show
 }
 
 func (q *quarantineTracker) alarms() (alarms []agent.Alarm) {

@@ -77,17 +77,14 @@ func (s *quarantineScenario) send(_ context.Context, r quarantine.Request) (quar
 }
 
 func (s *quarantineScenario) poll(ctx context.Context, q *quarantineTracker) {
-	failing := map[string]string{}
-	switch s.currentStep(s.verifier) {
-	case '?':
-		q.countUnansweredPoll()
-		return
-	case 'F':
-		for n := range s.agents {
-			failing[fmt.Sprint("a", n)] = "invalid quote"
+	violators := map[string]violator{}
+	step := s.currentStep(s.verifier)
+	for n := range s.agents {
+		if step == 'F' {
+			violators[fmt.Sprint("a", n)] = violator{reason: "invalid quote"}
 		}
 	}
-	q.countPoll(failing)
+	q.countPoll(violators, step != '?', true)
 	attempts := s.attempts
 	q.sendDueRequests(ctx, s.find, func(ctx context.Context, r quarantine.Request) (quarantine.Response, error) {
 		s.attempts = attempts + 1
@@ -125,24 +122,23 @@ func TestQuarantineRequestsAndAlarms(t *testing.T) {
 		attempts          int
 		requests, alarms  string
 	}{
-		"no failures":                             {"....................", "", 0, "", "2"},
-		"three in a row":                          {"FFF", "", 1, "2:121s", "2" + quarantinedAlarm},
-		"three of five":                           {"F.F.F", "", 1, "4:241s", "2|4" + quarantinedAlarm},
-		"two of five":                             {"FF...FF...F.F..F.F", "", 0, "", "2"},
-		"it passes again":                         {"FFF.....", "", 1, "2:121s", "2" + quarantinedAlarm + "|7"},
-		"no response is not a failure":            {"FF???F????", "", 0, "", "5"},
-		"a gap among the five":                    {"F?F?F", "", 1, "4:241s", "4" + quarantinedAlarm},
-		"verifier unreachable after a quarantine": {"FFF??????????", "", 1, "2:121s", "2" + quarantinedAlarm},
-		"it goes on failing":                      {"FFFFFFFFFFFFFFFFFFFFFFF", "", 3, "2:121s 12:241s 22:241s", "2" + quarantinedAlarm},
-		"enabled needs new polls": {"FFFFFFFFFFFFFFFF", "............e", 3, "2:121s 12:241s 15:121s",
-			"2" + quarantinedAlarm + "|12 warning Keylime fails web0, which was enabled and is about to be quarantined again|15" + quarantinedAlarm},
-		"OpenBao unreachable":                    {"FFFFFF", "xxxxx", 4, "5:241s", "2" + requestFailedAlarm + "away at 2|5" + quarantinedAlarm},
-		"agent recovers during the outage":       {"FFF.....", "xxx", 1, "", "2" + requestFailedAlarm + "away at 2|7"},
-		"OpenBao unreachable after a quarantine": {"FFFFFFFFFFFFFFF", "...xxxxxxxxxxxx", 2, "2:121s", "2" + quarantinedAlarm},
-		"a policy without the rule":              {"FFFFFFFFFFFFF", "ppp", 2, "2:121s 12:241s", "2" + requestFailedAlarm + "this host may not quarantine others|12" + quarantinedAlarm},
-		"too many":                               {"FFF", "..s", 1, "2:121s", "2 critical Keylime fails web0, which stays active: quarantines have stopped after 3 in an hour"},
-		"unknown TPM":                            {"FFFF", "..u", 1, "2:121s", "2 warning Keylime fails agent a0, but no host has of-a0 among its tpm_ids"},
-		"no proven TPM":                          {"FFFF", "..r", 0, "", "2 warning Keylime fails agent a0, but its TPM is not known"},
+		"no failures":                             {"....................", "", 0, "", "1"},
+		"confirmed by the next poll":              {"FF", "", 1, "1:61s", "1" + quarantinedAlarm},
+		"cleared before the next poll":            {"F.F.F", "", 0, "", "1"},
+		"it passes again":                         {"FF...", "", 1, "1:61s", "1" + quarantinedAlarm + "|2"},
+		"no response confirms nothing":            {"F????", "", 0, "", ""},
+		"a gap between the polls":                 {"F??F", "", 1, "3:181s", "3" + quarantinedAlarm},
+		"verifier unreachable after a quarantine": {"FF???????????", "", 1, "1:61s", "1" + quarantinedAlarm},
+		"it goes on failing":                      {"FFFFFFFFFFFFFFFFFFFFFF", "", 3, "1:61s 11:661s 21:1261s", "1" + quarantinedAlarm},
+		"enabled needs a new poll": {"FFFFFFFFFFFFF", "...........e", 3, "1:61s 11:661s 12:61s",
+			"1" + quarantinedAlarm + "|11 warning Keylime fails web0, which was enabled and is about to be quarantined again|12" + quarantinedAlarm},
+		"OpenBao unreachable":                    {"FFFFFF", "xxxxx", 5, "5:301s", "1" + requestFailedAlarm + "away at 1|5" + quarantinedAlarm},
+		"agent recovers during the outage":       {"FF...", "xx", 1, "", "1" + requestFailedAlarm + "away at 1|2"},
+		"OpenBao unreachable after a quarantine": {"FFFFFFFFFFFFFFF", "..xxxxxxxxxxxxx", 2, "1:61s", "1" + quarantinedAlarm},
+		"a policy without the rule":              {"FFFFFFFFFFFF", "pp", 2, "1:61s 11:661s", "1" + requestFailedAlarm + "this host may not quarantine others|11" + quarantinedAlarm},
+		"too many":                               {"FF", ".s", 1, "1:61s", "1 critical Keylime fails web0, which stays active: quarantines have stopped after 3 in an hour"},
+		"unknown TPM":                            {"FFF", ".u", 1, "1:61s", "1 warning Keylime fails agent a0, but no host has of-a0 among its tpm_ids"},
+		"no proven TPM":                          {"FFF", ".r", 0, "", "1 warning Keylime fails agent a0, but its TPM is not known"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &quarantineScenario{verifier: tc.verifier, openbao: tc.openbao, agents: 1}
@@ -169,7 +165,7 @@ func TestNoQuarantineIsRequestedDuringShutdown(t *testing.T) {
 	q := newQuarantineTracker(slog.New(slog.DiscardHandler), nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	for range failureThreshold {
+	for range 2 {
 		s.poll(ctx, q)
 	}
 	if len(s.requests) > 0 {
@@ -180,9 +176,9 @@ func TestNoQuarantineIsRequestedDuringShutdown(t *testing.T) {
 // An operator may have re-enabled the host, so the alarm must not go on calling it quarantined.
 func TestRejectedRequestReplacesEarlierOutcome(t *testing.T) {
 	for _, rejection := range []string{"p", "d"} {
-		s := &quarantineScenario{verifier: "FFFFFFFFFFFFFF", openbao: "............" + rejection, agents: 1}
+		s := &quarantineScenario{verifier: "FFFFFFFFFFFFFF", openbao: "..........." + rejection, agents: 1}
 		s.run(t)
-		if last := s.alarms[len(s.alarms)-1]; !strings.HasPrefix(last, "12 critical") || s.attempts != 2 {
+		if last := s.alarms[len(s.alarms)-1]; !strings.HasPrefix(last, "11 critical") || s.attempts != 2 {
 			t.Errorf("%s: %d attempts, alarms %q", rejection, s.attempts, s.alarms)
 		}
 	}

@@ -3,6 +3,9 @@
 package keylimecontroller
 
 import (
+	"cmp"
+	"slices"
+
 	"funlab.casa/omen/attest/quarantine"
 )
 
@@ -12,24 +15,25 @@ func (p *poll) hasTooManyViolations() bool {
 	if !p.tenant.Config().Quarantine {
 		return false
 	}
-	var violators, exempt int
-	for uuid := range p.violations() {
+	var violators, free int // free counts the hosts that would not use up the limit
+	for uuid, v := range p.violators() {
 		if p.fleet == nil {
 			if !p.quarantines.isHostBlocked(uuid) {
 				violators++
 			}
 			continue
 		}
-		h, ok := p.hostsByTPM[p.bindings[uuid].TPMID]
+		h, ok := p.hostsByTPM[cmp.Or(v.recordedTPM, p.bindings[uuid].TPMID)]
 		if !ok || !h.Active {
 			continue
 		}
 		violators++
-		if h.Server || p.fleet.Poll != nil && p.fleet.Poll.By == h.Name {
-			exempt++
+		isExempt := h.Server || p.fleet.Poll != nil && p.fleet.Poll.By == h.Name
+		if isExempt || p.fleet.Quarantines != nil && slices.Contains(p.fleet.Quarantines.Counted, h.Name) {
+			free++
 		}
 	}
-	if p.fleet != nil && p.fleet.Quarantines != nil && violators-exempt > p.fleet.Quarantines.Remaining {
+	if p.fleet != nil && p.fleet.Quarantines != nil && violators-free > p.fleet.Quarantines.Remaining {
 		return true
 	}
 	return violators > quarantine.PerHour

@@ -18,14 +18,17 @@ import (
 //   - a: The host is active.
 //   - s: It runs Keylime's servers.
 //   - c: It runs the controller.
+//   - r: It was quarantined within the last hour, and enabled again.
 //   - q: It is already quarantined.
 //   - u: It is unknown to OpenBao.
 func pollWithViolators(hosts string) *poll {
 	p := New(slog.New(slog.DiscardHandler), nil).newPoll()
 	p.tenant = &memoryTenant{mayQuarantine: true}
+	p.agents = map[string]probe.AgentStatus{}
 	for i, kind := range hosts {
 		uuid := fmt.Sprint(i)
 		id := attest.TPMID(uuid)
+		p.agents[uuid] = probe.AgentStatus{}
 		p.diagnoses[uuid] = violation
 		p.bindings[uuid] = keylimestate.Binding{TPMID: id}
 		p.quarantines.failing[uuid] = &failingAgent{hostBlocked: kind == 'q'}
@@ -37,7 +40,7 @@ func pollWithViolators(hosts string) *poll {
 }
 
 func TestViolatorsAreComparedWithHourlyLimit(t *testing.T) {
-	oneLeft := &keylimestate.Fleet{Poll: &keylimestate.Poll{By: "c"}, Quarantines: &keylimestate.QuarantineLimit{Remaining: 1}}
+	oneLeft := &keylimestate.Fleet{Poll: &keylimestate.Poll{By: "c"}, Quarantines: &keylimestate.QuarantineLimit{Remaining: 1, Counted: []string{"r"}}}
 	for name, tc := range map[string]struct {
 		fleet *keylimestate.Fleet
 		hosts string
@@ -46,6 +49,7 @@ func TestViolatorsAreComparedWithHourlyLimit(t *testing.T) {
 		"within the limit":       {oneLeft, "a", false},
 		"above the limit":        {oneLeft, "aa", true},
 		"exempt hosts":           {oneLeft, "asc", false},
+		"counted already":        {oneLeft, "ar", false},
 		"four with exempt hosts": {oneLeft, "assc", true},
 		"inactive hosts":         {oneLeft, "aqu", false},
 		"three without a limit":  {&keylimestate.Fleet{}, "aaa", false},
@@ -82,7 +86,7 @@ func TestViolationIsIgnoredOnlyWhileResetIsPending(t *testing.T) {
 			Settings: &keylimestate.Settings{Reset: tc.reset, Revision: 2},
 			Binding:  &keylimestate.Binding{Revision: tc.stored},
 		}}
-		if got := len(p.violations()); got != tc.want {
+		if got := len(p.violators()); got != tc.want {
 			t.Errorf("%s: got %d violations, want %d", name, got, tc.want)
 		}
 	}

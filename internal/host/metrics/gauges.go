@@ -35,6 +35,8 @@ var gauges = []gauge{
 	{Family{"omen_set_unproven", Gauge, "1 if an installation was interrupted before it was verified.", nil},
 		func(s *agent.State, emit emitFunc) { emit(boolToFloat(s.Interrupted)) }},
 	{Family{"omen_alarm_level", Gauge, "Level of the most urgent alarm of each kind: 0 none, 1 info, 2 warning, 3 critical.", []string{"kind"}}, emitAlarmLevels},
+	{Family{"omen_restricted", Gauge, "1 if OpenBao restricts this host because Keylime does not attest it. Exists only then. The label cause is " +
+		"the host's Keylime state, violation, no-programs or old-settings.", []string{"cause"}}, emitRestriction},
 	{Family{"omen_last_attempt_timestamp_seconds", Gauge, "Time of the last renewal attempt, successful or not.", nil},
 		func(s *agent.State, emit emitFunc) { emit.timestamp(s.LastAttempt) }},
 	{Family{"omen_last_success_timestamp_seconds", Gauge, "Time of the last successful renewal.", nil},
@@ -115,6 +117,12 @@ func emitCAExpiry(s *agent.State, emit emitFunc) {
 func emitServed(s *agent.State, emit emitFunc) {
 	for certificate, isServed := range s.Served {
 		emit(boolToFloat(isServed), certificate)
+	}
+}
+
+func emitRestriction(s *agent.State, emit emitFunc) {
+	if s.Restriction != "" {
+		emit(1, s.Restriction)
 	}
 }
 

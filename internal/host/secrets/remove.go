@@ -29,7 +29,7 @@ import (
 func (m *Manager) HandleLoginError(loginErr error) {
 	switch rule := step.RuleOf(loginErr); rule {
 	case attest.RuleHostDisabled:
-		m.revokeAll(rule)
+		m.RevokeAll("OpenBao refused this host: " + string(rule))
 	case attest.RuleHostUnknown, attest.RulePending:
 		records := m.Agent.LoadState().Secrets
 		for _, secret := range m.Config.Secrets {
@@ -42,9 +42,9 @@ func (m *Manager) HandleLoginError(loginErr error) {
 	}
 }
 
-// revokeAll removes all secrets, and records the rule under which OpenBao rejected this host.
-func (m *Manager) revokeAll(rule attest.Rule) {
-	record := Record{Missing: "OpenBao refused this host: " + string(rule), Refused: true, Read: m.Now()}
+// RevokeAll removes all secrets because OpenBao no longer trusts this host, and records the reason.
+func (m *Manager) RevokeAll(reason string) {
+	record := Record{Missing: reason, Refused: true, Read: m.Now()}
 	if err := m.RemoveAll(); err != nil {
 		record.Failure = m.Agent.DescribeFailure(fmt.Errorf("cannot remove secrets: %w", err))
 	}

@@ -25,11 +25,12 @@ type Kind string
 
 // The kinds of findings, from most to least urgent.
 const (
-	KindNames     Kind = "names"     // another token can get certificates for a host's names
-	KindBroadRole Kind = "wide"      // a PKI role allows more names than it lists
-	KindIdentity  Kind = "identity"  // a host shares its identity entity
-	KindCA        Kind = "authority" // a CA expires soon, or another token can replace its root
-	KindPlugin    Kind = "plugin"    // an OpenBao node cannot run the plugin
+	KindNames       Kind = "names"       // another token can get certificates for a host's names
+	KindBroadRole   Kind = "wide"        // a PKI role allows more names than it lists
+	KindIdentity    Kind = "identity"    // a host shares its identity entity
+	KindRestriction Kind = "restriction" // a host would keep permissions while it is restricted
+	KindCA          Kind = "authority"   // a CA expires soon, or another token can replace its root
+	KindPlugin      Kind = "plugin"      // an OpenBao node cannot run the plugin
 )
 
 // Finding is a problem that the operator should fix.
@@ -80,6 +81,7 @@ func Run(bao *openbao.Client, isShared func(name string) bool) Result {
 	a.checkACME()
 	a.checkBroadRoles()
 	a.checkIdentities()
+	a.checkRestrictedAccess()
 	a.checkCAs(time.Now())
 	a.result.Notes = append(a.result.Notes, setup.DescribeListenerExpiry(bao.Child().VerifiedChains())...)
 	return a.result

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
@@ -158,18 +159,26 @@ func (a *auditor) checkHostPolicies() {
 // login roles, entities and groups. Lookups of roles and groups are stored in cache.
 func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache map[string][]string) []string {
 	names := []string{attest.HostPolicy(h.Name)}
-	add := func(kind string, keys []string, read func(string) []string) {
-		for _, key := range keys {
-			if _, ok := cache[kind+key]; !ok {
-				cache[kind+key] = read(key)
-			}
-			names = fleet.Union(names, cache[kind+key]...)
-		}
-	}
-	add("role ", h.Roles, a.bao.RolePolicies)
+	names = fleet.Union(names, lookUpPolicies(cache, "role ", h.Roles, a.bao.RolePolicies)...)
+	return fleet.Union(names, a.identityPolicies(entities, cache)...)
+}
+
+// identityPolicies returns the names of the policies of some entities and their groups.
+func (a *auditor) identityPolicies(entities []*openbao.Entity, cache map[string][]string) (names []string) {
 	for _, e := range entities {
 		names = fleet.Union(names, e.Policies...)
-		add("group ", slices.Concat(e.GroupIDs, e.InheritedGroupIDs), a.bao.GroupPolicies)
+		names = fleet.Union(names, lookUpPolicies(cache, "group ", slices.Concat(e.GroupIDs, e.InheritedGroupIDs), a.bao.GroupPolicies)...)
+	}
+	return names
+}
+
+// lookUpPolicies returns the policies of some roles or groups, and reads those that cache lacks.
+func lookUpPolicies(cache map[string][]string, kind string, keys []string, read func(string) []string) (names []string) {
+	for _, key := range keys {
+		if _, ok := cache[kind+key]; !ok {
+			cache[kind+key] = read(key)
+		}
+		names = fleet.Union(names, cache[kind+key]...)
 	}
 	return names
 }
@@ -183,6 +192,9 @@ func (a *auditor) checkNonHostPolicies() {
 			continue
 		}
 		rules := a.policies[name]
+		if name == keylimestate.UnattestedPolicy && len(a.hosts) > 0 {
+			rules = a.withoutUnattestedRules(rules)
+		}
 		writesRoles := func(mount string) bool { return rules.AllowsWrite(mount + "/roles/any.nginx") }
 		switch found := a.reachableHosts(rules, ""); {
 		case found.path == "":

@@ -6,8 +6,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
+	"time"
 
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -25,6 +26,10 @@ type Attestation struct {
 	Hint    string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 	OnHost  bool   `json:"-"` // whether Command must run on the host itself
+
+	// These fields are set for a host with require_attestation that is not attested.
+	Restricted  bool   `json:"restricted,omitempty"`
+	Restriction string `json:"restriction,omitempty"` // describes the present or coming restriction, and its cause
 
 	// Severe is set for a problem that does not go away by itself, in a state that is usually harmless.
 	Severe bool `json:"-"`
@@ -49,6 +54,9 @@ func (a *Attestation) String() string {
 
 // Summary is like String, but short enough for a table.
 func (a *Attestation) Summary() string {
+	if a.Restricted {
+		return string(a.State) + ", RESTRICTED"
+	}
 	if a.State == keylimestate.Attested && a.Checks != "" && a.Checks != keylimestate.ChecksPrograms {
 		return fmt.Sprintf("attested (%s only)", a.Checks)
 	}
@@ -87,6 +95,11 @@ func NewAttestations(stored *keylimestate.Fleet) *Attestations {
 // Record returns the Keylime record of host, or the zero record if it has none.
 func (index *Attestations) Record(host string) keylimestate.Record { return index.byName[host].Record }
 
+// Requirement returns the state of the host's require_attestation, or nil if it has none.
+func (index *Attestations) Requirement(host string) *keylimestate.RequirementStatus {
+	return index.byName[host].Requirement
+}
+
 // Outage explains why the states of all hosts are unknown: the last poll of Keylime is missing,
 // stale or failed. It returns nil if the states are known.
 func (index *Attestations) Outage() *Attestation {
@@ -118,6 +131,7 @@ func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 	}
 	if outage := index.Outage(); outage != nil {
 		outage.UUID = record.Status.UUID
+		index.explainRestriction(outage, host)
 		return outage
 	}
 	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active}
@@ -132,7 +146,28 @@ func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 	e.explainState(a)
 	e.explainCause(a)
 	e.explainLostRegistration(a)
+	e.explainEarlierViolation(a)
+	index.explainRestriction(a, host)
 	return a
+}
+
+// explainRestriction describes a restriction that is in effect, or that is coming.
+func (index *Attestations) explainRestriction(a *Attestation, host string) {
+	r := index.Requirement(host)
+	if r == nil || r.Cause == "" {
+		return
+	}
+	a.Restricted = r.Restricted
+	cause := keylimestate.DescribeUnattested(r.Cause)
+	remaining := alarm.FormatDuration(time.Duration(r.Remaining) * time.Second)
+	switch {
+	case r.Restricted:
+		a.Restriction = fmt.Sprintf("the host gets no secrets, and no certificates but Keylime's, because it has been unattested for more than %s: %s", FormatLifetime(r.Duration()), cause)
+	case index.Clock.IsStopped() || index.Outage() != nil:
+		a.Restriction = fmt.Sprintf("the host will be restricted %s after the clock of require_attestation runs again: %s", remaining, cause)
+	default:
+		a.Restriction = fmt.Sprintf("the host will be restricted in %s, unless Keylime attests it by then: %s", remaining, cause)
+	}
 }
 
 // attestationExplainer derives a problem description and a hint from a host's Keylime record.
@@ -208,35 +243,6 @@ func (e attestationExplainer) explainState(a *Attestation) {
 // although the fleet file specifies a policy for it.
 func stillUsesManualPolicy(r keylimestate.Record) bool {
 	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.ManualPolicies.Runtime != ""
-}
-
-func (e attestationExplainer) explainFailure(a *Attestation) {
-	a.Detail = "the host fails attestation: " + e.Status.Reason
-	const repairHint = "Find the cause in the verifier's log. Repair and reboot the host, or correct the policy. "
-	switch {
-	case e.Settings != nil && !e.active:
-		a.setHint(repairHint+"Then enable the host, which also adds its Keylime agent to the verifier again.", termsafe.Command("omen", "enable", e.host))
-	case e.Settings != nil:
-		a.setHint(repairHint+"Then add its Keylime agent to the verifier again.", e.applyCommand())
-	default:
-		a.setHint(repairHint+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
-	}
-	if !e.Status.Violation {
-		return
-	}
-	recovery := strings.TrimSuffix(a.Hint, ".") + " (" + a.Command + "). "
-	// In push mode, Keylime does not report which kind of policy was violated.
-	if e.Status.Policy != "" && (e.Status.Push || strings.Contains(e.Status.Reason, "ima.validation.")) {
-		a.setHint(recovery+"On the tenant's host, this command lists every file that the policy lacks.", termsafe.Command("omen", "runtime-policy", "check", e.Status.Policy, e.host))
-		return
-	}
-	a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", violationLogCommand())
-}
-
-// violationLogCommand returns a command that shows the verifier's messages about unknown files,
-// changed files, PCR values and boot policies.
-func violationLogCommand() string {
-	return termsafe.Command("journalctl", "--unit", "keylime_verifier", "--grep", "not found in allowlist|Hashes for file|match expected value|Boot attestation failed")
 }
 
 func (e attestationExplainer) explainUnreachable(a *Attestation) {

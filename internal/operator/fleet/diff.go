@@ -28,6 +28,9 @@ type Diff struct {
 	// ExtraAccess lists the hosts to which OpenBao will still allow more than the file does.
 	ExtraAccess []string `json:"extra_access,omitempty"`
 
+	// Blocked lists the hosts that are quarantined or disabled.
+	Blocked []string `json:"-"`
+
 	// ReleasingHosts lists the hosts from which a name moves. It is set only in a plan for some hosts.
 	ReleasingHosts []string `json:"-"`
 

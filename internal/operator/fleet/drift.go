@@ -78,6 +78,7 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.JoinArgs(), d.NegatedArgs...)}
 	switch condition.OfRecord(record) {
 	case condition.Blocked:
+		c.diff.Blocked = append(c.diff.Blocked, h.Name)
 		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", h.Name), "the host is %s", record.State)
 	case condition.NeverLoggedIn:
 		dc.addJoinDrift(false, "the host has not joined yet")

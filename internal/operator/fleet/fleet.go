@@ -56,6 +56,9 @@ type Host struct {
 	Policy       string // runtime policy in the verifier; "" checks only TPM quotes
 	AgentVersion string // version of a pull agent that was not installed from a package
 
+	RequireAttestation Switch        // whether OpenBao restricts the host while Keylime does not attest it
+	AttestationLimit   time.Duration // how long the host may be unattested; used only with On
+
 	// Settings holds the keys for the host's agent.toml, and the custom profiles that it uses.
 	Settings settings.Set
 

@@ -43,7 +43,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	maps.Copy(h.values, table)
 	p.applySettings(h, defaults, keyNames(commonKeys)...)
 	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "auto_quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
-	p.applySettings(h, table, "attest", "agent_version", "push_agent", "boot_signers", "boot_options")
+	p.applySettings(h, table, "attest", "require_attestation", "agent_version", "push_agent", "boot_signers", "boot_options")
 	p.checkBootSettings(h, table)
 	group := ""
 	if v, ok := table["group"]; ok {
@@ -92,7 +92,7 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		return h.Quarantine != Unset, "invalid value for " + key, "use true or false"
 	case "secrets":
 		return h.parseSecrets(v)
-	case "attest", "agent_version", "push_agent":
+	case "attest", "require_attestation", "agent_version", "push_agent":
 		return h.parseKeylimeSetting(key, v)
 	case "group":
 		if !isString {

@@ -5,10 +5,15 @@ package fleet
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/program"
 )
+
+// defaultAttestationLimit is the limit of require_attestation = true. It covers the hour for which a
+// TPM's clock can be unsafe after a power cut.
+const defaultAttestationLimit = 2 * time.Hour
 
 // Runs reports whether the file lists the given program, such as "verifier", for the host.
 func (h *Host) Runs(programName string) bool {
@@ -57,7 +62,7 @@ func (f *Fleet) attestedHosts() []*Host {
 	return Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
-// parseKeylimeSetting parses one of the keys "attest", "agent_version" and "push_agent".
+// parseKeylimeSetting parses one of the keys "attest", "require_attestation", "agent_version" and "push_agent".
 func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hint string) {
 	text, isString := v.asString()
 	switch key {
@@ -70,6 +75,14 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 		}
 		return h.Attest != Unset, "invalid value for attest",
 			`use true, false or the name of a runtime policy, such as "base" (up to 80 letters, digits, dots, hyphens and underscores)`
+	case "require_attestation":
+		h.RequireAttestation = v.asSwitch()
+		h.AttestationLimit = defaultAttestationLimit
+		if limit := ParseDuration(text); isString && limit > 0 && limit <= maxTTL && limit%time.Second == 0 {
+			h.RequireAttestation = On
+			h.AttestationLimit = limit
+		}
+		return h.RequireAttestation != Unset, "invalid value for require_attestation", `use true, false or a duration of up to 90d, such as "6h"`
 	case "agent_version":
 		if err := program.CheckAgentVersion(text); err != nil {
 			return false, err.Error(), program.AgentVersionHint
@@ -101,6 +114,12 @@ func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 		}
 		h.Attest = Unset
 		h.Policy = ""
+	}
+	if h.RequireAttestation == On && h.Attest != On {
+		if _, ok := table["require_attestation"]; ok {
+			p.add(h.lineOf("require_attestation"), "set attest for the host, or remove require_attestation", "%s has require_attestation but not attest", h.Name)
+		}
+		h.RequireAttestation = Unset
 	}
 	if !hasPullAgent {
 		if _, ok := table["agent_version"]; ok {

@@ -25,6 +25,7 @@ var (
 	stringSchema     = map[string]any{"type": "string"}
 	stringListSchema = map[string]any{"anyOf": []any{stringSchema, map[string]any{"type": "array", "items": stringSchema, "minItems": 1}}}
 	boolSchema       = map[string]any{"type": "boolean"}
+	durationSchema   = map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d|w))+$"}
 	// serviceSchema allows a list of names, or a table, which has the keys of agent.toml.
 	serviceSchema = map[string]any{"anyOf": []any{stringListSchema, tableSchema}}
 	tableSchema   = map[string]any{"type": "object"}
@@ -51,7 +52,7 @@ var commonKeys = []keySpec{
 	{"boot_options", "Up to 64 kernel options that may change under `boot = \"signed\"`, such as `hugepages=*`. `*` matches any ASCII text without spaces and quotes.",
 		patternListSchema(signedboot.OptionPattern)},
 	{"ttl", "The lifetime of certificates, from `5m` to `90d`. A `ttl` in a host's agent.toml can shorten it. Default: `24h`.",
-		map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d|w))+$"}},
+		durationSchema},
 	{"trust", "`true` adds the fleet's root to the system trust store, and `false` removes it. A root without a domain limit needs `\"any name\"`. " +
 		"Not every program uses that store. Default: unchanged.",
 		map[string]any{"enum": []any{true, false, trustAnyName}}},
@@ -60,6 +61,9 @@ var commonKeys = []keySpec{
 	{"attest", "Configures the host's Keylime agent and adds it to the verifier. Give the name of a runtime policy in the verifier, or `true` or `false`. " +
 		"With `true`, a new Keylime agent gets no runtime policy, and one that you added by hand keeps its policy.",
 		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": keylimestate.PolicyNamePattern}}}},
+	{"require_attestation", "Takes a host's secrets, and all certificates but Keylime's, while Keylime does not attest it. `true` allows two hours without attestation. " +
+		"A duration of up to `90d` sets another limit. It applies only to hosts with `attest`. Default: unchanged (off for a new host).",
+		map[string]any{"anyOf": []any{boolSchema, durationSchema}}},
 	{"agent_version", "The version of a Keylime agent whose executable Omen cannot examine, such as `\"0.2.10\"`. It applies only to hosts with `agent`. Default: detected.",
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }

@@ -44,6 +44,9 @@ type Observed struct {
 	// is too old to store Keylime records.
 	Keylime            *Attestations
 	KeylimeUnsupported bool
+	// UnattestedPolicy is the stored text of the policy for restricted hosts. It and Accessor, the
+	// mount accessor of the auth method, are read only if a host has require_attestation.
+	UnattestedPolicy, Accessor string
 
 	// KnownRoots holds the fingerprints of the roots in all stored join documents.
 	KnownRoots []string

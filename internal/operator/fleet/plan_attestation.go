@@ -10,6 +10,8 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // UsesKeylime reports whether the host runs a Keylime agent or the tenant. Comparing such a host
@@ -53,6 +55,7 @@ func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) 
 	keylimeRecord := c.observed.Keylime.Record(name)
 	path := keylimestate.SettingsPath(c.observed.AuthPath, h.Name)
 	c.warnAboutMTLS(h, record, keylimeRecord)
+	c.warnAboutOpenViolations(d, h)
 	switch {
 	case h.Attest == On && h.PushAgent && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
 		// A push agent needs a runtime policy. The file may omit it only for an agent that was
@@ -73,6 +76,18 @@ func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) 
 	if c.observed.Keylime.Format >= keylimestate.CurrentFormat {
 		c.planServerMark(d, h, keylimeRecord)
 		c.planEndOfPolling(d, h)
+	}
+}
+
+// warnAboutOpenViolations names the hosts that h would quarantine as soon as it is allowed to.
+func (c *comparison) warnAboutOpenViolations(d *HostDiff, h *Host) {
+	if h.Quarantine != On || slices.ContainsFunc(d.oldGrants, func(e program.Extra) bool { return e.Kind != program.SecretPrefix }) {
+		return
+	}
+	for _, other := range c.observed.Keylime.Hosts {
+		if other.OpenViolation() != nil && other.Active && !other.Server && other.Name != h.Name {
+			c.warnf("%s will be quarantined for a violation that has not been cleared. For details, run: %s", other.Name, termsafe.Command("omen", "host", other.Name))
+		}
 	}
 }
 
@@ -131,9 +146,9 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 			d.addDetail("keep the policies that the Keylime agent was added with")
 		}
 	case previous.Policy != desired.Policy:
-		// The new policy may have to wait for another host. An unneeded reset would excuse any
-		// violation in the meantime.
-		desired.Reset = status.State == keylimestate.Failing || status.State == keylimestate.Pending || isNamed && needsReset(stored)
+		// The new policy may have to wait for another host. With an earlier plugin, an
+		// unneeded reset would excuse any violation in the meantime.
+		desired.Reset = stored.ProvenViolation() != nil || status.State == keylimestate.Failing || status.State == keylimestate.Pending || isNamed && needsReset(stored)
 		desired.ReplacePolicy = true
 		d.addDetail("attest with Keylime%s from now on", policySuffix(h.Policy))
 	case isNamed && needsReset(stored):
@@ -142,6 +157,7 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 		d.addDetail("add the Keylime agent to the verifier again%s", policySuffix(h.Policy))
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
+		desired.Reset = previous.Reset
 		d.addDetail("change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
 	case hasRepairableDrift(stored):
 		desired.ReplacePolicy = stored.Binding.ManualPolicies.Runtime == ""
@@ -149,7 +165,7 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 	default:
 		return
 	}
-	if desired.Reset && status.State == keylimestate.Failing {
+	if desired.Reset && (status.State == keylimestate.Failing || stored.ProvenViolation() != nil) {
 		d.addDetail("clear the failed attestation")
 	}
 	d.AttestChanges = []openbao.Change{openbao.Write(path, openbao.Fields{
@@ -173,7 +189,7 @@ func needsReset(stored keylimestate.Record) bool {
 		keylimestate.Pending, keylimestate.Unknown,
 	}
 	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || stillUsesManualPolicy(stored) ||
-		status.Push && status.IMA == keylimestate.IMANoPrograms
+		status.Push && status.IMA == keylimestate.IMANoPrograms || stored.ProvenViolation() != nil
 }
 
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current
@@ -184,7 +200,7 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao
 	}
 	a := c.observed.Keylime.ForHost(name, true)
 	upToDate := len(d.AttestChanges) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
-	if a.State == keylimestate.Attested && upToDate && !a.Severe {
+	if a.State == keylimestate.Attested && upToDate && !a.Severe && !a.Restricted {
 		c.diff.Attested = append(c.diff.Attested, AttestedHost{Host: h.Name, Attestation: a})
 		return
 	}
@@ -196,7 +212,7 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao
 		drift.Problem = "waiting for Keylime: " + a.Detail
 	}
 	if a.State == keylimestate.Attested {
-		drift.Problem = a.Detail
+		drift.Problem = cmp.Or(a.Detail, "the host is still restricted")
 	}
 	c.diff.Drifts = append(c.diff.Drifts, drift)
 }

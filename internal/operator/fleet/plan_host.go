@@ -54,6 +54,7 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	c.addBootPlan(d, h, record, boot)
 	c.planUncertifiedTPM(d, h, record)
 	c.planAttestation(d, h, record)
+	c.planRequirement(d, h, record)
 	if d.Rejoin && d.SSH == "" && !switchesToUncertifiedTPM(h, record) {
 		c.warnf("%s has a new profile and must join again: %s", h.Name, joinHint(h.JoinArgs()))
 	}

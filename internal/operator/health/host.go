@@ -63,16 +63,18 @@ func (c *checker) checkHost(h *host) {
 func (h *host) enableHint() string {
 	switch {
 	case h.Keylime != nil && h.Keylime.State == keylimestate.Failing:
-		return "Repair and reboot the host first. To let it log in again, enable it."
+		return fleet.RepairViolationHint + "To let it log in again, enable it."
 	case h.StateChange != nil && h.StateChange.Reason != "":
 		return "Repair the host first, and check that Keylime attests it, or it will be quarantined again. To let it log in again, enable it."
 	}
 	return "To let it log in again, enable it."
 }
 
+func (h *host) isRestricted() bool { return h.Keylime != nil && h.Keylime.Restricted }
+
 // checkRefusal adds a finding if the host's last login was rejected.
 func (c *checker) checkRefusal(h *host) {
-	if h.LastRefusal == nil {
+	if h.LastRefusal == nil || attest.Rule(h.LastRefusal.Rule) == attest.RuleUnattested { // checkKeylime reports a restriction
 		return
 	}
 	f := c.add(Problem, StepLogin, h.Name, "The host's last login was refused %s ago by the rule %s (see %s).",
@@ -190,7 +192,8 @@ func (c *checker) checkAlarms(h *host) {
 	}
 	for _, a := range h.Report.Alarms {
 		switch {
-		case a.Kind == alarm.KindAttestation: // checkKeylime reports the hosts that this alarm is about
+		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
+		case a.Kind == alarm.KindRenewal && h.isRestricted():
 		case a.Kind == alarm.KindRenewal:
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)

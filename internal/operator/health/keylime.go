@@ -25,6 +25,17 @@ func (c *checker) checkKeylime() {
 		case !h.IsBlocked() || a.State == keylimestate.Failing:
 			c.noteAttestation(h.Name, a)
 		}
+		if a != nil && a.Restriction != "" && !h.IsBlocked() {
+			c.noteRestriction(h.Name, a)
+		}
+	}
+	if attestations != nil && attestations.Clock.IsStopped() {
+		c.addGlobalFinding(Problem, StepKeylime, nil, "%d of %d hosts are unattested, so the clock of require_attestation has stopped, and no further host is restricted.",
+			attestations.Clock.Unattested, attestations.Clock.Hosts).withHint("Look for a common cause, such as a wrong policy. The clock runs again by itself.")
+	}
+	if known && attestations.Poll.ForgetsFailures {
+		c.addGlobalFinding(Warning, StepKeylime, nil, "The verifier is older than Keylime 7.14.3. In push mode, it forgets a failure at the host's next pass, so a quick reboot can hide a violation.").
+			withHint("Upgrade Keylime's servers, and leave auto_recover_attestation_failures off.")
 	}
 	if attestations != nil && attestations.Quarantines.IsSuspended() {
 		c.addGlobalFinding(Problem, StepKeylime, nil, "Automatic quarantine is suspended until at least %s, because more hosts violated their policy than the hourly limit allows.",
@@ -66,6 +77,17 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 	} else {
 		f.withCommand(a.Command)
 	}
+}
+
+// noteRestriction adds a finding for a restriction that is in effect, or that is coming. The finding
+// of noteAttestation says how to remove its cause.
+func (c *checker) noteRestriction(name string, a *fleet.Attestation) {
+	if !a.Restricted {
+		c.add(Warning, StepKeylime, name, "%s.", capitalize(a.Restriction))
+		return
+	}
+	c.add(Problem, StepKeylime, name, "Restricted: %s.", a.Restriction).
+		withHint("That ends by itself once Keylime attests the host. Only if you trust the host without Keylime, set require_attestation = false for it, and apply the fleet file.")
 }
 
 func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {

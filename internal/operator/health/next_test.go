@@ -31,7 +31,7 @@ func TestNextStepsFollowFromRecord(t *testing.T) {
 		"omen unban TPM_ID":                      refusedBy("tpm-taken"),
 		"bao read auth/tpm/config":               refusedBy("ek-certificate"),
 		"omen-agent renew":                       refusedBy("audience"),
-		"Repair and reboot": func(h *snapshot.Host) {
+		"repair the host and reboot it": func(h *snapshot.Host) {
 			h.State = "quarantined"
 			h.Keylime = &fleet.Attestation{State: keylimestate.Failing}
 		},

@@ -23,9 +23,12 @@ func PolicyPath(name string) string { return "sys/policies/acl/" + name }
 // policyText is a policy as OpenBao returns it.
 type policyText struct{ Policy string }
 
+// PolicyText reads a policy. It returns "" if the policy does not exist.
+func (c *Client) PolicyText(name string) string { return Get[policyText](c, PolicyPath(name)).Policy }
+
 // Policy reads and parses a policy. It returns no rules if the policy does not exist.
 func (c *Client) Policy(name string) Rules {
-	rules, err := ParseRules(Get[policyText](c, PolicyPath(name)).Policy)
+	rules, err := ParseRules(c.PolicyText(name))
 	c.WithErrorPrefix("policy " + name).Fail(err)
 	return rules
 }

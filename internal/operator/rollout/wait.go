@@ -13,7 +13,7 @@ import (
 )
 
 // WaitForSync polls OpenBao until all hosts except skipHosts match the fleet file, or until the
-// deadline. If diff is not nil, it serves as the result of the first poll.
+// deadline. It does not wait for a quarantined or disabled host. If diff is not nil, it serves as the result of the first poll.
 //
 // WaitForSync returns the last diff and the hosts that are still out of sync. The hints in that
 // diff include the full join command.
@@ -28,7 +28,8 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time
 		outOfSync = fleet.Subtract(diff.OutOfSyncHosts(), skipHosts...)
 		// Poll less often if the comparison is slow, as it is for a large fleet.
 		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline))
-		if len(outOfSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
+		mayStillSync := fleet.Subtract(outOfSync, diff.Blocked...)
+		if len(mayStillSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
 			r.addJoinHints(bao.Child(), diff.Drifts)
 			return diff, outOfSync
 		}

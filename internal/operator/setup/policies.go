@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // A grant gives capabilities on a list of paths. Both lists are separated by spaces. A path may
@@ -50,6 +51,7 @@ var nodeStatusGrants = []grant{
 // operatorGrants allow all commands except "omen init".
 var operatorGrants = []grant{
 	{"create read update patch delete list", "AUTH/* PKI/roles/* sys/policies/acl/omen-host-*", ""},
+	{"create read update", "sys/policies/acl/" + keylimestate.UnattestedPolicy, ""},
 	{"read list", "PKI/crl/rotate sys/policies/acl/* sys/policies/detailed/acl identity/group/id/+", ""},
 	{"update", "PKI/revoke identity/lookup/entity", ""},
 	{"update delete", "identity/entity/id/+", onlyDisabledParameter},

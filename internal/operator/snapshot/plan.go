@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // PlanQuery selects the hosts of a fleet file that a plan covers. The zero value selects all hosts.
@@ -156,4 +157,8 @@ func (r *reader) fillKeylime(o *fleet.Observed) {
 	}
 	o.Keylime = fleet.NewAttestations(stored.requireIfAllowed(r.bao))
 	o.KeylimeUnsupported = stored.Value == nil && stored.Err == nil
+	if slices.ContainsFunc(r.file.Hosts, func(h *fleet.Host) bool { return h.RequireAttestation == fleet.On }) {
+		o.UnattestedPolicy = r.bao.PolicyText(keylimestate.UnattestedPolicy)
+		o.Accessor = r.bao.Accessor
+	}
 }

@@ -12,4 +12,5 @@ const (
 	KindSetup       = "setup"       // a local check has found a problem
 	KindStopped     = "stopped"     // a service was stopped, which is not a fault
 	KindAttestation = "attestation" // Keylime has stopped attesting a host
+	KindRestriction = "restriction" // OpenBao restricts a host because Keylime does not attest it
 )

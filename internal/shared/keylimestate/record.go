@@ -5,7 +5,8 @@
 //
 // An operator writes a host's [Settings]. The Keylime controller, which runs on the tenant's host,
 // reads a [Fleet], acts on it, and writes a [Report] with each host's [Binding] and [Status]. The
-// auth method validates and stores both. This package does no I/O.
+// auth method validates and stores both. From the reports, it also derives each host's [Violation],
+// and whether the host meets its [Requirement]. This package does no I/O.
 package keylimestate
 
 import (
@@ -31,6 +32,10 @@ type Record struct {
 	Settings *Settings `json:"settings,omitempty"` // nil if fleet.toml does not set "attest" for the host
 	Binding  *Binding  `json:"binding,omitempty"`  // nil until the verifier lists the host's Keylime agent
 	Status   Status    `json:"status,omitzero"`
+
+	// Violation is kept by the auth method until an operator's later action clears it, whatever the
+	// verifier says in the meantime. Use [Record.ProvenViolation] or [Record.OpenViolation] to read it.
+	Violation *Violation `json:"violation,omitempty"`
 
 	// Server is set for a host that runs Keylime's verifier or registrar. No other host can
 	// quarantine it, because that would end the attestation of all hosts.
@@ -94,6 +99,8 @@ type Host struct {
 	TPMIDs      []attest.TPMID `json:"tpm_ids"`
 	ProvenTPMID attest.TPMID   `json:"proven,omitempty"` // the TPM ID that the host has logged in with
 	Active      bool           `json:"active"`
+
+	Requirement *RequirementStatus `json:"requirement,omitempty"` // nil unless the host must be attested
 }
 
 // Machine is an activated entry in Keylime's registrar whose TPM does not belong to any enrolled
@@ -110,6 +117,10 @@ type Poll struct {
 
 	// APIVersion is the current API version of a verifier in pull mode. It needs [CurrentFormat].
 	APIVersion string `json:"api_version,omitempty"`
+
+	// ForgetsFailures is set for a verifier in push mode before Keylime 7.14.3, which forgets a
+	// failure at the host's next pass. It needs [Fleet.Clock].
+	ForgetsFailures bool `json:"forgets_failures,omitempty"`
 
 	// The auth method sets the following fields.
 	By    string    `json:"by,omitempty"` // name of the host that runs the controller
@@ -132,12 +143,18 @@ type Fleet struct {
 	Format int `json:"format,omitempty"` // newest format of a report that the auth method accepts
 
 	Quarantines *QuarantineLimit `json:"quarantines,omitempty"` // nil unless Format is set
+
+	// Clock is nil if the auth method is too old to keep violations and to restrict hosts.
+	Clock *ClockStatus `json:"clock,omitempty"`
 }
 
 // QuarantineLimit is the state of the hourly limit on automatic quarantines.
 type QuarantineLimit struct {
-	Remaining      int       `json:"remaining"`                // quarantines that the limit still allows
+	Remaining      int       `json:"remaining"`                // hosts that the limit still allows
 	SuspendedUntil time.Time `json:"suspended_until,omitzero"` // zero unless quarantines are suspended
+
+	// Counted names the hosts that the limit has counted already, and that it does not count again.
+	Counted []string `json:"counted,omitempty"`
 }
 
 // IsSuspended reports whether the auth method refuses all automatic quarantines. l may be nil.

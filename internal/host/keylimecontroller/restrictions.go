@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimecontroller
+
+import (
+	"fmt"
+
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/alarm"
+)
+
+// trackRestrictions derives the alarms about require_attestation from the records in OpenBao. A
+// restricted host raises an alarm too, but an intruder can silence that alarm.
+func (p *poll) trackRestrictions() {
+	if p.fleet == nil {
+		return
+	}
+	p.restrictionAlarms = nil
+	if p.fleet.Clock.IsStopped() {
+		const reason = `most hosts are unattested, so require_attestation restricts no further host; run "omen status"`
+		p.restrictionAlarms = append(p.restrictionAlarms, agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Critical, Reason: reason})
+	}
+	var hosts []string
+	for _, h := range p.fleet.Hosts {
+		if h.Active && h.Requirement.IsRestricted() {
+			hosts = append(hosts, fmt.Sprintf("%s (%s)", h.Name, h.Requirement.Cause))
+		}
+	}
+	if len(hosts) > 0 {
+		reason := "for lack of attestation, OpenBao restricts " + joinFirstFew(hosts, ", ")
+		p.restrictionAlarms = append(p.restrictionAlarms, agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Warning, Reason: reason})
+	}
+}

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"strings"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// RepairViolationHint says what to do about a violation before it is cleared. A reboot is needed only
+// to remove a forbidden program from the IMA log.
+const RepairViolationHint = "If the policy lacks something legitimate, correct the policy, which needs no reboot. Otherwise repair the host and reboot it. "
+
+func (e attestationExplainer) explainFailure(a *Attestation) {
+	a.Detail = "the host fails attestation: " + e.Status.Reason
+	if e.Status.Violation {
+		e.setRecoveryHint(a, RepairViolationHint)
+		e.addDiagnosisHint(a)
+		return
+	}
+	e.setRecoveryHint(a, "Find the cause in the verifier's log, and remove it. Only an IMA log that the verifier cannot read needs a reboot. ")
+}
+
+// setRecoveryHint sets a hint that begins with repair, and ends with the step that clears the failure.
+func (e attestationExplainer) setRecoveryHint(a *Attestation, repair string) {
+	enableCommand := termsafe.Command("omen", "enable", e.host)
+	switch {
+	case e.Settings != nil && !e.active:
+		a.setHint(repair+"Then enable the host, which also adds its Keylime agent to the verifier again.", enableCommand)
+	case e.Settings != nil:
+		a.setHint(repair+"Then add its Keylime agent to the verifier again.", e.applyCommand())
+	case a.State != keylimestate.Failing:
+		a.setHint(repair+"Then clear the violation.", enableCommand)
+	default:
+		a.setHint(repair+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
+	}
+}
+
+// addDiagnosisHint moves the command that clears a violation into the text of the hint, and offers a
+// command that shows what was violated.
+func (e attestationExplainer) addDiagnosisHint(a *Attestation) {
+	recovery := strings.TrimSuffix(a.Hint, ".") + " (" + a.Command + "). "
+	if e.Settings == nil {
+		recovery += `Afterwards, run "` + termsafe.Command("omen", "enable", e.host) + `". `
+	}
+	// In push mode, Keylime does not report which kind of policy was violated.
+	if e.Status.Policy != "" && (e.Status.Push || strings.Contains(e.Status.Reason, "ima.validation.")) {
+		a.setHint(recovery+"On the tenant's host, this command lists every file that the policy lacks.", termsafe.Command("omen", "runtime-policy", "check", e.Status.Policy, e.host))
+		return
+	}
+	a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", violationLogCommand())
+}
+
+// explainEarlierViolation describes a violation that OpenBao has kept, and that the verifier no
+// longer shows, as after a reboot or a restore of its database.
+func (e attestationExplainer) explainEarlierViolation(a *Attestation) {
+	violation := e.OpenViolation()
+	if violation == nil || a.State == keylimestate.Failing && e.Status.Violation {
+		return
+	}
+	detail := "the host has violated its policy, and no operator has cleared that: " + violation.Reason
+	if !violation.At.IsZero() {
+		detail += " (" + termsafe.Time(violation.At) + ")"
+	}
+	if a.Detail != "" {
+		detail += "; " + a.Detail
+	}
+	a.Detail = detail
+	a.Severe = true
+	e.setRecoveryHint(a, "Find the cause in the verifier's log. If it was an intruder, repair the host. ")
+}
+
+// violationLogCommand returns a command that shows the verifier's messages about unknown files,
+// changed files, PCR values and boot policies.
+func violationLogCommand() string {
+	return termsafe.Command("journalctl", "--unit", "keylime_verifier", "--grep", "not found in allowlist|Hashes for file|match expected value|Boot attestation failed")
+}

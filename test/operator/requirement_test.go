@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
+)
+
+// applyRequiringHost applies the fleet with the additional host "web", which has the given value of require_attestation.
+func (f *keylimeFleet) applyRequiringHost(web *fleettest.Host, value string) *result {
+	f.t.Helper()
+	const table = "[host.web]\ntpm = %q\nagent = [\"web.example.test\"]\nnginx = [\"www.example.test\"]\nattest = true\nrequire_attestation = %s\n"
+	f.file = writeFleetFile(f.t, f.hosts+fmt.Sprintf(table, web.ID, value))
+	return f.omen("apply -y --no-ssh")
+}
+
+func (f *keylimeFleet) reportWeb(status keylimestate.Status) {
+	f.t.Helper()
+	f.send(keylimestate.Report{Hosts: []keylimestate.Update{{Host: "web", Status: status}}}, keylimestate.CurrentFormat)
+}
+
+func TestUnattestedHostKeepsOnlyKeylimeCertificate(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.NewHost("web")
+	f.applyRequiringHost(web, "true").expect(0, "restrict the host after 2h without attestation")
+	web.Login()
+	f.reportWeb(keylimestate.Status{State: keylimestate.GivenUp})
+	runOmenLine(t, "status").expect(10, "will be restricted in 2h")
+
+	f.applyRequiringHost(web, `"1s"`).expect(0, "a power cut could restrict web")
+	const sign = "pki_int/sign/"
+	wait.For(t, time.Minute, "the restriction", func() bool {
+		f.reportWeb(keylimestate.Status{State: keylimestate.GivenUp})
+		return !f.CanWrite(web.Login(), sign+"web.nginx")
+	})
+	if token := web.Login(); f.CanWrite(token, sign+"node.agent") || f.CanWrite(token, report.Path(fleettest.AuthPath, "node")) {
+		t.Error("the restricted token can act for another host")
+	}
+	web.Renew("pki_int", "web.agent", "web.example.test")
+	must.OK(t, web.Post(report.Path(fleettest.AuthPath, "web"), must.Get(json.Marshal(report.Report{Version: "0.3.0"}))(t)))
+	runOmenLine(t, "hosts").expect(0, "given-up, RESTRICTED")
+	runOmenLine(t, "host web --json").expect(0, `"restricted": true`)
+	runOmenLine(t, "status").expect(10, "Restricted: .* its Keylime state is given-up")
+
+	f.applyRequiringHost(web, "false").expect(0, "lift the restriction")
+	web.Renew("pki_int", "web.nginx", "www.example.test")
+}
+
+func TestAuditFindsWhatRestrictedHostWouldKeep(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.NewHost("web")
+	f.applyRequiringHost(web, "true").expect(0)
+	web.Login()
+	f.omen("audit").expect(0)
+
+	const policy = "sys/policies/acl/" + keylimestate.UnattestedPolicy
+	const readsSecrets = `path "kv/data/shared/*" { capabilities = ["read"] }`
+	f.Write(policy, map[string]any{"policy": fmt.Sprint(f.Read(policy)["policy"], "\n", readsSecrets)})
+	f.omen("audit").expect(10, `gives restricted hosts more than they need, through kv/data/shared/\*`)
+	f.applyRequiringHost(web, "true").expect(0, "correct the policy omen-unattested")
+	f.omen("audit").expect(0)
+
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"token_no_default_policy": false})
+	f.omen("audit").expect(0)
+	f.Write("sys/policies/acl/default", map[string]any{"policy": readsSecrets})
+	audit := f.omen("audit")
+	audit.expect(10, "restricted hosts keep the policy default")
+	audit.runHint("bao write").expect(0)
+	f.omen("audit").expect(0)
+
+	f.Write("identity/entity/id/"+f.EntityID(web), map[string]any{"policies": "extra"})
+	f.omen("audit").expect(10, "web keeps the policies extra while it is restricted")
+}
+
+func TestViolationIsShownAfterHostPassesAgain(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.reportNode(keylimestate.Failing, keylimestate.Findings{Violation: true})
+	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
+	runOmenLine(t, "status").expect(10, "no operator has cleared that", "omen apply node")
+	f.omen("apply -y --no-ssh node").expect(0, "clear the failed attestation")
+	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
+	if v := f.nodeRecord().ProvenViolation(); v != nil {
+		t.Errorf("the violation %+v remains", v)
+	}
+}
+
+func TestApplyDoesNotWaitForQuarantinedHost(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.Write(fleettest.AuthPath+"/host/node/quarantine", nil)
+	start := time.Now()
+	f.omen("apply -y --no-ssh --wait 5m node").expect(10, "the host is quarantined")
+	if elapsed := time.Since(start); elapsed > 4*time.Minute {
+		t.Errorf("apply has waited for %s", elapsed)
+	}
+}
