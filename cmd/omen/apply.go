@@ -31,7 +31,7 @@ type applyCommand struct {
 	fleetFlags `embed:""`
 	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent. Default: all hosts."`
 	Package    []string     `type:"existingfile" sep:"none" placeholder:"FILE" help:"Install this omen-agent package (.deb or .rpm) on hosts that have an older version or none. Repeat it for each architecture."`
-	Wait       durationFlag `placeholder:"DURATION" help:"Afterwards, wait up to this long (such as 10m) for all hosts to report the new configuration, and for Keylime to attest the hosts with an attest setting. Exit with code 10 on timeout."`
+	Wait       durationFlag `placeholder:"DURATION" help:"Afterwards, wait up to this long (such as 10m) for all hosts to report the new configuration, and for Keylime to attest the hosts with an attest setting. Exit with code 10 on timeout, or for a quarantined host."`
 	Without    []string     `placeholder:"HOST" help:"With --wait, do not wait for this host. Can be repeated."`
 	Yes        bool         `short:"y" help:"Do not ask for confirmation."`
 }
@@ -162,10 +162,20 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Ro
 		return errhint.Errorf(diff.Drifts[i].Hint, "%s cannot renew: %s", diff.Drifts[i].Host, diff.Drifts[i].Problem)
 	}
 	if c.Wait > 0 && len(driftedHosts) > 0 {
-		termsafe.Fprintf(s.stderr, "omen: timed out after %s waiting for %s to report the new configuration\n", fleet.FormatLifetime(time.Duration(c.Wait)), strings.Join(driftedHosts, ", "))
+		c.explainFailedWait(s.stderr, driftedHosts, diff.Blocked)
 		return cmp.Or(err, errDifference)
 	}
 	return err
+}
+
+func (c *applyCommand) explainFailedWait(w io.Writer, drifted, blocked []string) {
+	late := fleet.Subtract(drifted, blocked...)
+	if len(late) > 0 {
+		termsafe.Fprintf(w, "omen: timed out after %s waiting for %s to report the new configuration\n", fleet.FormatLifetime(time.Duration(c.Wait)), strings.Join(late, ", "))
+	}
+	if skipped := fleet.Subtract(drifted, late...); len(skipped) > 0 {
+		termsafe.Fprintf(w, "omen: did not wait for %s, because a quarantined or disabled host cannot report\n", strings.Join(skipped, ", "))
+	}
 }
 
 // printPlanToConfirm prints the plan without the current problems of the hosts that it connects to.

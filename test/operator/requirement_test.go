@@ -97,7 +97,7 @@ func TestApplyDoesNotWaitForQuarantinedHost(t *testing.T) {
 	f := newKeylimeFleet(t)
 	f.Write(fleettest.AuthPath+"/host/node/quarantine", nil)
 	start := time.Now()
-	f.omen("apply -y --no-ssh --wait 5m node").expect(10, "the host is quarantined")
+	f.omen("apply -y --no-ssh --wait 5m node").expect(10, "the host is quarantined", "did not wait for node")
 	if elapsed := time.Since(start); elapsed > 4*time.Minute {
 		t.Errorf("apply has waited for %s", elapsed)
 	}

@@ -193,7 +193,7 @@ func (c *checker) checkAlarms(h *host) {
 	for _, a := range h.Report.Alarms {
 		switch {
 		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
-		case a.Kind == alarm.KindRenewal && h.isRestricted():
+		case (a.Kind == alarm.KindRenewal || a.Kind == alarm.KindSecret) && h.isRestricted():
 		case a.Kind == alarm.KindRenewal:
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)

@@ -52,6 +52,7 @@ func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
 	case code == condition.SecretUnusable:
 		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(fetchCommand)
+	case code == condition.SecretNotFetched && h.isRestricted(): // checkKeylime reports the restriction
 	case code == condition.SecretNotFetched:
 		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(fetchCommand)
 	case code == condition.SecretServiceFault:

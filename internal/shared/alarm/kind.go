@@ -9,6 +9,7 @@ const (
 	KindRenewal     = "renewal"     // renewals have failed, are in a cooldown, or are not running
 	KindNotServed   = "served"      // a service does not present the installed certificate
 	KindCAExpiry    = "ca"          // a CA in a certificate's chain is close to expiry
+	KindSecret      = "secret"      // a secret cannot be fetched or used
 	KindSetup       = "setup"       // a local check has found a problem
 	KindStopped     = "stopped"     // a service was stopped, which is not a fault
 	KindAttestation = "attestation" // Keylime has stopped attesting a host
