@@ -8,8 +8,8 @@ require (
 	github.com/BurntSushi/toml v1.6.0 // TOML parser that reports unknown keys and line numbers
 	github.com/alecthomas/kong v1.17.0 // command-line parser; help, manual pages and completions are generated from its model
 	github.com/cenkalti/backoff/v5 v5.0.3 // retry backoff with jitter and permanent errors
-	github.com/coreos/go-systemd/v22 v22.7.0 // restarts units over D-Bus and reports the job's result; native journal protocol; sd_notify; device unit names
-	github.com/godbus/dbus/v5 v5.1.0 // D-Bus types for go-systemd, such as the properties and file descriptors of transient units
+	github.com/coreos/go-systemd/v22 v22.8.0 // restarts units over D-Bus and reports the job's result; native journal protocol; sd_notify; device unit names
+	github.com/godbus/dbus/v5 v5.2.4 // D-Bus types for go-systemd, such as the properties and file descriptors of transient units
 	github.com/gofrs/flock v0.13.2 // file locks that serialize installations and access to a TPM socket
 	github.com/google/go-attestation v0.6.4 // parses EK certificates as stored in TPMs and checks them against the TCG profile; test oracle for quotes. v0.6.4 is newer than the module's version list shows
 	github.com/google/go-cmp v0.7.0 // diffs of structs, in tests
@@ -20,29 +20,29 @@ require (
 	github.com/hashicorp/golang-lru/v2 v2.0.7 // bounded caches of records and of verified EKs; OpenBao's SDK links it too (MPL-2.0, linked)
 	github.com/hashicorp/hcl v1.0.1-vault-7 // parses policies and bao's token helper configuration as OpenBao does; its client links it too (MPL-2.0, linked)
 	github.com/openbao/openbao/api/v2 v2.7.1 // OpenBao client with consistency across nodes. Its environment variables, retries and redirects are disabled
-	github.com/openbao/openbao/sdk/v2 v2.6.0 // framework for the auth method
+	github.com/openbao/openbao/sdk/v2 v2.6.0 // framework for the auth method. v2.7 needs Go 1.27
 	github.com/prometheus/client_golang v1.25.0 // Prometheus counters and gauges. Its HTTP handler is not used
 	github.com/prometheus/client_model v0.6.3 // decodes metrics, in tests
-	github.com/prometheus/common v0.72.0 // Prometheus text format
-	github.com/prometheus/procfs v0.22.0 // reads process information from /proc; client_golang links it too
+	github.com/prometheus/common v0.72.1 // Prometheus text format. From v0.73 on, it links a grammar library that omen-agent does not need
+	github.com/prometheus/procfs v0.23.0 // reads process information from /proc; client_golang links it too
 	github.com/rogpeppe/go-internal v1.16.0 // testscript, for command-line tests
 	github.com/ryanuber/go-glob v1.0.0 // matches patterns in PKI roles as OpenBao does; its client links it too
 	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // validates fleet files against the published schema, in tests
-	github.com/spiffe/go-spiffe/v2 v2.9.0 // SPIFFE IDs and X.509-SVID validation; an unmodified Workload API client in tests
-	golang.org/x/sync v0.24.0 // concurrent requests to nodes and agents; serializes TPM access
-	golang.org/x/sys v0.49.0 // openat2, renameat2, pidfd, device nodes, free space, terminals and peer credentials
-	software.sslmate.com/src/go-pkcs12 v0.7.4 // PKCS#12 files for programs that accept no other format; the standard library cannot write them
+	github.com/spiffe/go-spiffe/v2 v2.11.0 // SPIFFE IDs and X.509-SVID validation; an unmodified Workload API client in tests
+	golang.org/x/sync v0.25.0 // concurrent requests to nodes and agents; serializes TPM access
+	golang.org/x/sys v0.51.0 // openat2, renameat2, pidfd, device nodes, free space, terminals and peer credentials
+	software.sslmate.com/src/go-pkcs12 v0.8.0 // PKCS#12 files for programs that accept no other format; the standard library cannot write them
 )
 
 require (
-	github.com/Microsoft/go-winio v0.6.2 // indirect
+	github.com/Microsoft/go-winio v0.6.4 // indirect
 	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/armon/go-radix v1.0.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/evanphx/json-patch/v5 v5.9.11 // indirect
 	github.com/fatih/color v1.19.0 // indirect
-	github.com/go-jose/go-jose/v4 v4.1.5 // indirect
+	github.com/go-jose/go-jose/v4 v4.1.9 // indirect
 	github.com/go-viper/mapstructure/v2 v2.5.0 // indirect
 	github.com/golang/protobuf v1.5.4 // indirect
 	github.com/golang/snappy v0.0.4 // indirect
@@ -70,11 +70,11 @@ require (
 	github.com/openbao/go-kms-wrapping/v2 v2.8.0 // indirect
 	github.com/stretchr/testify v1.12.1 // indirect
 	go.yaml.in/yaml/v3 v3.0.5 // indirect
-	golang.org/x/crypto v0.57.0 // cryptobyte, for strict DER parsing of TSS2 files
-	golang.org/x/net v0.60.0 // netutil, to limit a listener's connections
-	golang.org/x/text v0.42.0 // indirect
+	golang.org/x/crypto v0.62.0 // cryptobyte, for strict DER parsing of TSS2 files
+	golang.org/x/net v0.65.0 // netutil, to limit a listener's connections
+	golang.org/x/text v0.45.0 // indirect
 	golang.org/x/time v0.15.0 // indirect
-	golang.org/x/tools v0.49.0 // indirect
+	golang.org/x/tools v0.53.0 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260921155816-b14227669459 // indirect
 	google.golang.org/grpc v1.86.0 // gRPC server of the auth method; status codes and a raw Workload API client in tests. The agent must not link it, because it would grow by a quarter
 	google.golang.org/protobuf v1.36.12 // protowire, to encode two messages by hand
