@@ -50,6 +50,10 @@ func TestPushAgentTimeoutPerKeylimeRelease(t *testing.T) {
 			if got := must.Get(verifier.AgentState(ctx, testnet.AgentUUID))(t); got.Status != want {
 				t.Errorf("attestation_status is %s; this release has %s", got.Status, want)
 			}
+			// The controller recognizes a verifier that forgets failures by the API version that it lacks.
+			if err := verifier.Results(ctx, "/v2.6/agents/"+testnet.AgentUUID, nil); probe.NotFound(err) != (release != currentRelease) {
+				t.Errorf("API version 2.6: %v", err)
+			}
 			s.waitForVerdict(ctx, t, probe.VerdictTimedOut)
 			if failing := must.Get(verifier.Failing(ctx))(t); len(failing) > 0 {
 				t.Errorf("failing: %v", failing)

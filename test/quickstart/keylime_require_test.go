@@ -198,7 +198,7 @@ func (s *requiringSite) rebootRepeatedly() {
 	s.mustRun("systemctl start keylime_verifier.service")
 	s.node.mustRun("systemctl enable --now " + s.unit + " omen-agent.service")
 	s.waitForKeylimeState(s.node, "attested")
-	s.mustRun("omen apply --yes --wait 2m")
+	s.expect(0, "omen apply --yes", "restrict the host after")
 }
 
 // surviveOutages checks that a healthy node is not restricted for an outage of the verifier, a change

@@ -5,7 +5,9 @@
 package quickstart
 
 import (
+	"strings"
 	"testing"
+	"time"
 )
 
 const (
@@ -101,11 +103,27 @@ func (s *site) updateAutomatically() {
 	s.follow(timerGuide)
 	s.change("uname -r", func() {
 		s.withoutReset(func() {
-			s.guest.mustRun("systemctl start apt-daily.service && systemctl start apt-daily-upgrade.service")
+			// An upgrade of libraries makes systemd execute itself again, which ends a waiting systemctl.
+			s.guest.mustRun("systemctl start apt-daily.service && systemctl start --no-block apt-daily-upgrade.service")
+			s.guest.waitForUnit("apt-daily-upgrade.service")
 			s.guest.runAndMatch("0", "cat /var/log/unattended-upgrades/unattended-upgrades.log", "linux-image", "All upgrades installed")
 		})()
 		s.guest.runAndMatch("0", "cat "+kernelIMALog, ` /var/cache/dracut\.\w+/initramfs/`)
 		s.guest.reboot()
 	})
 	s.wantCrashKernelMeasured()
+}
+
+// waitForUnit waits until a oneshot unit has finished, which takes minutes on an emulated guest.
+func (g *guest) waitForUnit(unit string) {
+	g.t.Helper()
+	ticker := time.NewTicker(15 * time.Second)
+	defer ticker.Stop()
+	for deadline := time.Now().Add(30 * time.Minute); time.Now().Before(deadline); {
+		<-ticker.C
+		if state, ok := g.tryRun("systemctl show --property=ActiveState,Job --value " + unit); ok && strings.TrimSpace(state) == "inactive" {
+			return
+		}
+	}
+	g.t.Fatalf("%s has not finished:\n%s", unit, g.mustRun("journalctl --no-pager --lines=30 --unit="+unit))
 }

@@ -83,7 +83,8 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		err = errors.Join(err, resendErr)
 	}
 	if !IsRestricted(err) {
-		err = errors.Join(err, checkRestriction(session))
+		restrictionErr := checkRestriction(session)
+		err = errors.Join(err, restrictionErr)
 	}
 	return err
 }

@@ -43,7 +43,7 @@ var harmlessPaths = map[string]string{
 	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime auth/tpm/host/+/keylime-server",
 	"only create new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
-	"only control when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/host/+/signed-boot auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
+	"only control when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/host/+/signed-boot auth/tpm/host/+/require-attestation auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
 	"ACME is a finding if it is enabled": `pki_int/eab/+ acme/account/+ acme/authorization/+ acme/challenge/+/+ acme/new-account acme/new-eab
 		acme/new-order acme/order/+ acme/order/+/cert acme/order/+/finalize acme/orders acme/revoke-cert`,
 	"create or select CAs, but sign no external key under the hosts' root": `pki_int/config/ca pki_int/config/issuers pki_int/config/keys
