@@ -26,12 +26,19 @@ const (
 // newAnsibleHost boots web3, and follows the guide until it has written the playbook.
 func (e *automationEnv) newAnsibleHost() *debianHost {
 	e.t.Helper()
+	e.bao.mustRun("cp omen-agent_*_amd64.deb omen-agent.deb && cp /var/www/omen/current/rpm/omen-agent-*.x86_64.rpm omen-agent.rpm")
 	host := e.newHost("web3")
 	host.writePrivateFile("/root/.ssh/authorized_keys", e.sshKey)
 	host.boot()
 	e.bao.mustRun("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
 	e.follow(ansibleGuide, []string{"1. List the hosts", "2. Write the playbook"})
 	return host
+}
+
+// useRepository replaces the package file in the playbook with the repository, as the guide describes.
+func (e *automationEnv) useRepository() {
+	e.t.Helper()
+	e.bao.mustRun(`sed -i 's|^\( *\)omen_agent_package: .*|\1omen_agent_repository: https://packages.example.test/omen/current\n\1omen_agent_signing_key: omen.asc|' omen.yml`)
 }
 
 // runPlaybook runs the playbook and checks that it succeeds and that its output matches each
@@ -95,6 +102,8 @@ func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
 func TestAnsibleRoleReportsFailures(t *testing.T) {
 	e := newAutomationEnv(t, "")
 	host := e.newAnsibleHost()
+	e.wantPlaybookFailure("-e omen_agent_repository=https://packages.example.test", "Check the source of the package", "Set either")
+	e.useRepository()
 
 	e.bao.mustRun("{ cat omen.asc; gpg --armor --export-secret-keys omen@example.test; } >both.asc")
 	e.wantPlaybookFailure("-e omen_agent_signing_key=both.asc", "Check the signing key", "only an ASCII-armored public key")
@@ -158,6 +167,10 @@ func TestAnsibleRoleInstallsWithDNF(t *testing.T) {
 	host.WriteFile("/etc/redhat-release", "Rocky Linux release 9.0\n")
 	e.bao.WriteFile("/root/host_vars/web3.yml", "ansible_python_interpreter: /usr/bin/python3\n")
 
+	e.runPlaybook("-e omen_agent_package=omen-agent.rpm", changedRecapPattern, approvalMessagePattern)
+	host.mustRun("systemctl stop omen-agent-join.service && rpm --erase omen-agent && rm -f /etc/omen-agent/waiting.json")
+
+	e.useRepository()
 	e.runPlaybook("--check", changedRecapPattern)
 	e.wantPlaybookFailure(otherKeyFlag, "Install the package", "GPG signature")
 	code := e.runPlaybook("", changedRecapPattern, approvalMessagePattern)

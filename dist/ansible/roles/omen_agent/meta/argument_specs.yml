@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 argument_specs:
   main:
-    short_description: Install omen-agent from a signed repository and join a fleet
+    short_description: Install omen-agent from a file or a signed repository, and join a fleet
     options:
+      omen_agent_package:
+        description: The .deb or .rpm file of omen-agent on the control node. Set either this or omen_agent_repository.
+        type: path
       omen_agent_repository:
         description: URL of the package repository, which contains apt/ and rpm/.
         type: str
-        required: true
       omen_agent_signing_key:
-        description: File on the control node with the repository's ASCII-armored public key.
+        description: File on the control node with the repository's ASCII-armored public key. A repository needs it.
         type: path
-        required: true
       omen_agent_server:
         description: Address of OpenBao, as omen join-command prints it.
         type: str

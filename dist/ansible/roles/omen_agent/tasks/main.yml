@@ -10,6 +10,14 @@
     fail_msg: This role needs apt or dnf, but the host uses {{ ansible_facts.pkg_mgr }}.
     quiet: true
 
+- name: Check the source of the package
+  ansible.builtin.assert:
+    that:
+      - (omen_agent_package is defined) != (omen_agent_repository is defined)
+      - omen_agent_package is defined or omen_agent_signing_key is defined
+    fail_msg: Set either omen_agent_package, or omen_agent_repository and omen_agent_signing_key.
+    quiet: true
+
 # The file becomes world-readable on every host, so it must not hold the private key.
 - name: Check the signing key
   ansible.builtin.assert:
@@ -20,10 +28,11 @@
       {{ omen_agent_signing_key }} must contain only an ASCII-armored public key.
       Use repo/omen.asc from the machine that built the packages.
     quiet: true
+  when: omen_agent_repository is defined
 
 - name: Install omen-agent
   ansible.builtin.include_tasks:
-    file: "{{ 'apt' if ansible_facts.pkg_mgr == 'apt' else 'dnf' }}.yml"
+    file: "{{ 'file' if omen_agent_package is defined else 'apt' if ansible_facts.pkg_mgr == 'apt' else 'dnf' }}.yml"
 
 - name: Join the fleet
   ansible.builtin.import_tasks: join.yml
