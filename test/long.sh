@@ -22,9 +22,10 @@ part_of() {
 	test/crash/*) echo crashes ;;
 	test/faults/* | test/breakage/*) echo faults ;;
 	test/boot/* | test/systemd/* | test/takeover/* | test/truststore/*) echo services ;;
+	test/cmd/demo/*) echo install ;;
 	*keylime* | test/quickstart/readme_* | test/guide/* | internal/testutil/*) echo keylime ;;
 	test/quickstart/howto_* | test/authdocs/* | test/settings/*) echo manual ;;
-	test/quickstart/* | test/install/* | test/cluster/* | test/cmd/demo/*) echo install ;;
+	test/quickstart/* | test/install/* | test/cluster/*) echo install ;;
 	test/e2e/*) echo e2e ;;
 	*) echo core ;;
 	esac

@@ -6,3 +6,6 @@ fi
 if [ "$1" -eq 0 ] && [ -e /etc/omen/status.env ] && [ -d /run/systemd/system ]; then
 	systemctl disable --now omen-status.timer || :
 fi
+if [ "$1" -eq 0 ] && [ -e /etc/omen/backup.env ] && [ -d /run/systemd/system ]; then
+	systemctl disable --now omen-backup.timer || :
+fi

@@ -15,7 +15,11 @@ import (
 
 // generatedFiles holds the manual pages, shell completions and schema that are generated for a
 // program's packages.
-type generatedFiles struct{ manPage, configManPage, troubleshootingManPage, schema, bash, zsh, fish []byte }
+type generatedFiles struct {
+	manPage, configManPage, troubleshootingManPage, schema, bash, zsh, fish []byte
+
+	manual []file
+}
 
 func (b builder) generateAgentFiles(ctx context.Context) (generated generatedFiles, err error) {
 	if generated, err = b.generateFiles(ctx, program.Agent); err != nil {
@@ -30,6 +34,9 @@ func (b builder) generateAgentFiles(ctx context.Context) (generated generatedFil
 
 func (b builder) generateOperatorFiles(ctx context.Context) (generated generatedFiles, err error) {
 	if generated, err = b.generateFiles(ctx, program.Operator); err != nil {
+		return generated, err
+	}
+	if generated.manual, err = b.manualFiles(); err != nil {
 		return generated, err
 	}
 	if generated.configManPage, err = b.fleetConfigManPage(); err != nil {

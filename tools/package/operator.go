@@ -2,10 +2,15 @@
 
 package main
 
-import "funlab.casa/omen/tools/program"
+import (
+	"io/fs"
+	"os"
+
+	"funlab.casa/omen/tools/program"
+)
 
 // operatorPackage returns the spec of the omen package. Its systemd units are inactive until an
-// operator runs "omen auto-unseal" or enables the timer.
+// operator runs "omen auto-unseal" or enables a timer.
 func operatorPackage(generated generatedFiles) packageSpec {
 	return packageSpec{
 		program: program.Operator, section: "admin", binaryPath: "/usr/bin/" + program.Operator,
@@ -13,10 +18,14 @@ func operatorPackage(generated generatedFiles) packageSpec {
 		description: `omen sets up OpenBao for hosts that log in with their TPM. It enrols hosts,
 defines the names in their certificates from one file, and shows their status.
 Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
-		files: []file{
+		files: append([]file{
 			{path: "/usr/lib/systemd/system/omen-auto-unseal.service", source: "dist/systemd/omen-auto-unseal.service"},
 			{path: "/usr/lib/systemd/system/omen-status.service", source: "dist/systemd/omen-status.service"},
 			{path: "/usr/lib/systemd/system/omen-status.timer", source: "dist/systemd/omen-status.timer"},
+			{path: "/usr/lib/systemd/system/omen-backup.service", source: "dist/systemd/omen-backup.service"},
+			{path: "/usr/lib/systemd/system/omen-backup.timer", source: "dist/systemd/omen-backup.timer"},
+			{path: "/usr/share/omen/backup/omen-backup.sh", source: "dist/backup/omen-backup.sh"},
+			{path: "/usr/share/omen/backup/omen-backup.hcl", source: "dist/backup/omen-backup.hcl"},
 			{path: "/usr/share/man/man1/omen.1.gz", content: generated.manPage, compress: true},
 			{path: "/usr/share/man/man5/fleet.toml.5.gz", content: generated.configManPage, compress: true},
 			{path: "/usr/share/bash-completion/completions/omen", content: generated.bash},
@@ -29,8 +38,15 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			{path: "/usr/share/omen/updates/omen-updates.sh", source: "dist/updates/omen-updates.sh"},
 			{path: "/usr/share/omen/updates/omen-updates.service", source: "dist/updates/omen-updates.service"},
 			{path: "/usr/share/omen/updates/omen-updates.timer", source: "dist/updates/omen-updates.timer"},
+			// The manual installs Keylime's servers from the same files as the tests.
+			{path: "/usr/share/omen/keylime/requirements.txt", source: "test/setup/requirements.txt"},
+			{path: "/usr/share/omen/keylime/requirements-source.txt", source: "test/setup/requirements-source.txt"},
+			{path: "/usr/share/omen/keylime/keylime_verifier.service", source: "internal/testutil/debian/keylime/keylime_verifier.service"},
+			{path: "/usr/share/omen/keylime/keylime_registrar.service", source: "internal/testutil/debian/keylime/keylime_registrar.service"},
+			{path: "/usr/share/omen/keylime/keylime-tmpfiles.conf", source: "internal/testutil/debian/keylime/keylime-tmpfiles.conf"},
+			{path: "/usr/share/doc/omen/keylime-units.md", source: "internal/testutil/debian/keylime/README.md"},
 			{path: "/usr/share/doc/omen/examples/fleet.toml", source: "dist/fleet.toml"},
-		},
+		}, generated.manual...),
 		formatFiles: map[string][]file{
 			"deb": {{path: "/usr/share/zsh/vendor-completions/_omen", content: generated.zsh}},
 			"rpm": {{path: "/usr/share/zsh/site-functions/_omen", content: generated.zsh}},
@@ -42,4 +58,19 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 		recommends:       map[string][]string{"deb": {"openssh-client"}, "rpm": {"openssh-clients"}},
 		lintianOverrides: "dist/deb/omen.lintian-overrides",
 	}
+}
+
+// manualFiles returns the pages of the manual, with the paths that they have in the source tree, so that
+// their links work. They are not compressed, for the same reason.
+func (b builder) manualFiles() (pages []file, err error) {
+	for _, pattern := range []string{"README.md", "SECURITY.md", "CONTRIBUTING.md", "docs/*.md", "docs/*/*.md", "dist/*.md", "bench/RESULTS.md"} {
+		names, err := fs.Glob(os.DirFS(b.SourceDir), pattern)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			pages = append(pages, file{path: "/usr/share/doc/omen/" + name, source: name})
+		}
+	}
+	return pages, nil
 }

@@ -78,8 +78,8 @@ never leave the host, and by default are sealed to its TPM.`,
 			// The unit does nothing until an operator installs a policy.
 			{path: units + "sysinit.target.wants/omen-ima-policy.service", target: "../omen-ima-policy.service"},
 		},
-		dirs:     []string{"/etc/omen-agent", "/etc/omen-agent/profiles", "/etc/omen-agent/programs"},
-		depends:  map[string][]string{"rpm": {"systemd"}},
+		dirs:    []string{"/etc/omen-agent", "/etc/omen-agent/profiles", "/etc/omen-agent/programs"},
+		depends: map[string][]string{"rpm": {"systemd"}},
 		scripts: map[string]map[string][]string{
 			"deb": {"postinst": {"dist/deb/postinst.sh"}, "prerm": {"dist/deb/prerm.sh"}, "postrm": {"dist/deb/postrm.sh"}},
 			"rpm": {"postinst": {"dist/rpm/post.sh"}, "prerm": {"dist/rpm/preun.sh"}, "postrm": {"dist/rpm/postun.sh"}},
