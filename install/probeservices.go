@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // ProbeResults holds the results of probing the services of a certificate set.
@@ -149,10 +150,12 @@ func checkOtherNames(ctx context.Context, current snapshot, svc *managedService)
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	names := slices.DeleteFunc(slices.Clone(target.Leaf.DNSNames), func(name string) bool { return strings.Contains(name, "*") })
+	exact := slices.DeleteFunc(slices.Clone(target.Leaf.DNSNames), wildcard.Is)
+	wildcards := slices.DeleteFunc(slices.Clone(target.Leaf.DNSNames), func(name string) bool { return !wildcard.Is(name) })
+	names := slices.Concat(exact, wildcards) // the handshake has already requested the first
 	var wrong []string
 	for _, name := range names[min(1, len(names)):] {
-		target.ServerName = name
+		target.ServerName = wildcard.RequestableName(name)
 		if errors.As(probe.CheckServed(ctx, target), new(*probe.WrongLeafError)) {
 			wrong = append(wrong, name)
 		}

@@ -74,11 +74,14 @@ const (
 type Request struct {
 	Name       string        // operator-chosen name for messages and files: [a-z0-9-], at most 63 bytes
 	CommonName string        // a host name of at most 64 bytes; also included as a DNS name
-	DNS        []string      // additional DNS names: lowercase, no wildcard, no trailing dot
+	DNS        []string      // additional DNS names: lowercase, no trailing dot
 	IP         []netip.Addr  // IP addresses without a zone; not IPv4-mapped
 	URI        string        // a SPIFFE ID with a path, or empty
 	Usage      Usage         // ServerAuth, ClientAuth or BothAuth
 	TTL        time.Duration // the requested lifetime, from MinTTL to MaxTTL
+
+	// AllowWildcards lets the common name and the DNS names have * as the first of three or more labels.
+	AllowWildcards bool
 }
 
 // Check returns an error for the first field of r that is missing or invalid. It does not check
@@ -100,7 +103,7 @@ func (r Request) checkName() error {
 	if len(r.CommonName) > maxCommonNameLen {
 		return fmt.Errorf("common name: has %d bytes, but at most %d are allowed", len(r.CommonName), maxCommonNameLen)
 	}
-	if err := checkHostName(r.CommonName); err != nil {
+	if err := r.checkDNSName(r.CommonName); err != nil {
 		return fmt.Errorf("common name: %w", err)
 	}
 	return nil
@@ -111,7 +114,7 @@ func (r Request) checkDNS() error {
 		return fmt.Errorf("dns: has %d names, but at most %d are allowed", len(r.DNS), MaxNames)
 	}
 	for i, name := range r.DNS {
-		if err := checkHostName(name); err != nil {
+		if err := r.checkDNSName(name); err != nil {
 			return fmt.Errorf("dns: %w", err)
 		}
 		if slices.Contains(r.DNS[:i], name) {
@@ -186,6 +189,13 @@ const (
 	lowercaseLetters = "abcdefghijklmnopqrstuvwxyz"
 	digits           = "0123456789"
 )
+
+func (r Request) checkDNSName(name string) error {
+	if r.AllowWildcards && strings.HasPrefix(name, "*.") && strings.Count(name, ".") >= 2 && checkHostName("x"+name[1:]) == nil {
+		return nil
+	}
+	return checkHostName(name)
+}
 
 // checkHostName validates a lowercase host name (RFC 1123 section 2.1). Labels consist of letters,
 // digits and inner hyphens, with at most 63 bytes per label and 253 in total. The last label must

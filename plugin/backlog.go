@@ -19,7 +19,8 @@ const (
 )
 
 // backlogDetector notices that logins are queued before they reach the plugin, as on the way from a
-// standby. The limiter cannot give those logins priority.
+// standby. The limiter cannot give those logins priority. Without the detector, the benchmark's
+// herd of 10,000 hosts takes about twice as long.
 //
 // It counts only accepted logins, and each TPM only once. Neither anonymous clients nor a few slow
 // or compromised hosts can therefore feign a backlog. All times are those of [challengeSealer].

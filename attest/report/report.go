@@ -33,6 +33,7 @@ type Report struct {
 	TrustsAnyName bool          `json:"trusts_any_name,omitempty"` // whether root CAs without name constraints are trusted too
 	Secrets       []Secret      `json:"secrets,omitempty"`
 	Quarantines   bool          `json:"quarantines,omitempty"` // whether this host quarantines others that fail attestation
+	Wildcards     bool          `json:"wildcards,omitempty"`   // whether omen-agent can request wildcard names
 	Alarms        []Alarm       `json:"alarms,omitempty"`
 
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent

@@ -18,6 +18,7 @@ import (
 
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/util/sysquery"
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // The TLS alerts with which servers reject a client certificate (RFC 8446, section 6.2).
@@ -212,12 +213,15 @@ func (t Target) wrapIfWrongLeaf(err error) error {
 }
 
 // serverName returns a name for which leaf is valid: its first DNS name without a wildcard, or else
-// its first IP address.
+// a name that its first wildcard covers, or else its first IP address.
 func serverName(leaf *x509.Certificate) (string, error) {
 	for _, name := range leaf.DNSNames {
 		if !strings.Contains(name, "*") {
 			return name, nil
 		}
+	}
+	if i := slices.IndexFunc(leaf.DNSNames, wildcard.Is); i >= 0 {
+		return wildcard.RequestableName(leaf.DNSNames[i]), nil
 	}
 	if len(leaf.IPAddresses) > 0 {
 		return leaf.IPAddresses[0].String(), nil

@@ -107,6 +107,7 @@ func (d *dryRun) tryRequest(ctx context.Context, o *order) error {
 		return err
 	}
 	request := issuer.Request{Name: c.Name, CommonName: c.CommonName, DNS: c.DNS, IP: c.IP, URI: c.URI, Usage: usageByConfigValue[c.Usage()], TTL: c.TTL.Duration}
+	request.AllowWildcards = c.Profile == config.General
 	csr, err := o.key.CSR(request)
 	if err != nil {
 		return step.Wrap(StepKey, c.Name, err)

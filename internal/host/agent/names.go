@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/wildcard"
 	"funlab.casa/omen/issuer"
 )
 
@@ -58,6 +59,9 @@ func (a *Agent) ResolveNames(ctx context.Context, session *bao.Session, c *confi
 	if err == nil {
 		names, err = listedNames(role)
 		names.TTL = role.FleetTTL()
+	}
+	if err == nil {
+		err = checkWildcards(c, role)
 	}
 	names.Role = c.Path + "/roles/" + c.PKIRole(session.Host)
 	names.Read = a.now()
@@ -107,6 +111,22 @@ func listedNames(r *pkirole.Role) (names roleNames, err error) {
 	return names, err
 }
 
+// checkWildcards rejects a role with a wildcard that it would not sign, or that is only a pattern for other
+// names. Keylime's certificates take no wildcard, because each identifies one party.
+func checkWildcards(c *config.Certificate, r *pkirole.Role) error {
+	for _, name := range r.Domains {
+		switch {
+		case !wildcard.Is(name):
+		case c.Profile != config.General:
+			return errhint.Errorf(`remove the wildcard from the role, or run "omen apply --prune"`, "%.100q is a wildcard, which Keylime's certificates cannot have", name)
+		case !slices.Contains(r.Wildcards(), strings.ToLower(name)):
+			return errhint.Errorf(`list the wildcard in fleet.toml or remove it from the role, and run "omen apply"`,
+				"%.100q is a wildcard, which needs allow_wildcard_certificates=true and allow_glob_domains=false", name)
+		}
+	}
+	return nil
+}
+
 // appendUnique appends value to list unless list already contains it.
 func appendUnique[T comparable](list []T, value T) []T {
 	if slices.Contains(list, value) {
@@ -132,7 +152,7 @@ func (n *roleNames) chooseCommonName(allowsBareDomains bool) error {
 	}
 	first := n.DNS[i]
 	n.DNS = slices.Insert(slices.Delete(n.DNS, i, i+1), 0, first)
-	request := issuer.Request{Name: "role", CommonName: first, DNS: n.DNS, IP: n.IP, Usage: issuer.ServerAuth, TTL: issuer.MinTTL}
+	request := issuer.Request{Name: "role", CommonName: first, DNS: n.DNS, IP: n.IP, Usage: issuer.ServerAuth, TTL: issuer.MinTTL, AllowWildcards: true}
 	if err := request.Check(); err != nil {
 		return roleNamesError("%w", errors.Unwrap(err))
 	}

@@ -49,7 +49,8 @@ func TestListedNames(t *testing.T) {
 		`"allowed_domains":["localhost"]`:                                                           "!lists only localhost",
 		`"allowed_domains":["` + strings.Repeat("a", 63) + `.test"]`:                                "!more than 64",
 		`"allowed_domains":["web.test","*.test"]`:                                                   "!no wildcard",
-		`"allowed_domains":["web*.test"]`:                                                           "!no wildcard",
+		`"allowed_domains":["*.Web.test","web.test"]`:                                               "*.web.test web.test",
+		`"allowed_domains":["web*.test"]`:                                                           "!is not a host name",
 		`"allowed_domains":["web.test\n"]`:                                                          "!is not a host name",
 		`"allowed_domains":["10.0.0.3"]`:                                                            "!looks like an IP address",
 		`"allowed_domains":["{{identity.entity.name}}.test"]`:                                       "!is not a host name",
@@ -80,6 +81,24 @@ func TestListedNames(t *testing.T) {
 		}
 		if diff := cmp.Diff(want, strings.Join(got, " ")); diff != "" {
 			t.Errorf("%.100s: %s", roleJSON, diff)
+		}
+	}
+}
+
+func TestWildcardsNeedLiteralRoleAndOtherProfileThanKeylime(t *testing.T) {
+	for name, tc := range map[string]struct {
+		profile, fields, want string
+	}{
+		"literal":    {config.General, `"allow_wildcard_certificates":true`, ""},
+		"not signed": {config.General, `"allow_wildcard_certificates":false`, "needs allow_wildcard_certificates"},
+		"pattern":    {config.General, `"allow_wildcard_certificates":true,"allow_glob_domains":true`, "allow_glob_domains=false"},
+		"Keylime":    {"keylime-agent", `"allow_wildcard_certificates":true`, "Keylime's certificates cannot have"},
+	} {
+		var role pkirole.Role
+		must.OK(t, json.Unmarshal([]byte(`{"allow_bare_domains":true,"allowed_domains":["*.web.test"],`+tc.fields+`}`), &role))
+		err := checkWildcards(&config.Certificate{Profile: tc.profile}, &role)
+		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

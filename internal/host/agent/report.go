@@ -78,6 +78,7 @@ func (a *Agent) logInAndReport(ctx context.Context) {
 // buildReport converts a State into a report for OpenBao.
 func (a *Agent) buildReport(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: s.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
+	r.Wildcards = true
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
@@ -239,7 +240,8 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}
 	hadStates := removeObservedStates(&legacyReport)
-	if IsRejected(err) && hadStates {
+	legacyReport.Wildcards = false
+	if IsRejected(err) && hadStates || isMalformed(err) && r.Wildcards {
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}
 	legacyReport.SettingsDigest = ""
@@ -263,6 +265,12 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Reported.Refused = errReportsUnsupported.Error() + ": " + hint })
 		return fmt.Errorf("%w: %w", errReportsUnsupported, err)
 	}
+}
+
+// isMalformed reports whether OpenBao has rejected the content of a request, as opposed to its token.
+func isMalformed(err error) bool {
+	baoErr, ok := errors.AsType[*bao.Error](err)
+	return ok && IsRejected(err) && baoErr.Kind != bao.KindDenied
 }
 
 // removeObservedStates gives r new lists without the observed states, and reports whether it had any.

@@ -52,18 +52,19 @@ func TestOlderPluginGetsReportWithoutObservedStates(t *testing.T) {
 	for _, r := range []*report.Report{
 		{Certificates: []report.Certificate{{Name: "web", Observed: "stopped"}}},
 		{Secrets: []report.Secret{{Name: "db", Observed: "stopped"}}},
+		{Wildcards: true},
 	} {
 		a := newAgentWithStateDir(t.TempDir())
 		a.config = new(config.Config)
 		session := a.connectTo(t, func(w http.ResponseWriter, req *http.Request) {
-			if body, err := io.ReadAll(req.Body); err != nil || bytes.Contains(body, []byte("observed")) {
+			if body, err := io.ReadAll(req.Body); err != nil || bytes.Contains(body, []byte("observed")) || bytes.Contains(body, []byte("wildcards")) {
 				writeError(w, http.StatusBadRequest, "report has an unknown field")
 				return
 			}
 			fmt.Fprint(w, `{"data":{}}`)
 		})
 		must.OK(t, a.sendReport(t.Context(), session, r))
-		if !removeObservedStates(a.loadState().Reported.Report) {
+		if saved := a.loadState().Reported.Report; !removeObservedStates(saved) && !saved.Wildcards {
 			t.Error("the saved report lacks its states, so every check-in would send it again")
 		}
 	}

@@ -100,6 +100,7 @@ func (r *renewal) requestCertificate(ctx context.Context, o *order) (*signingRes
 	}
 	r.stopwatch.begin(StepKey)
 	request := issuer.Request{Name: c.Name, CommonName: c.CommonName, DNS: c.DNS, IP: c.IP, URI: c.URI, Usage: usageByConfigValue[c.Usage()], TTL: c.TTL.Duration}
+	request.AllowWildcards = c.Profile == config.General
 	csr, err := o.key.CSR(request)
 	if err != nil {
 		return nil, step.Wrap(StepKey, c.Name, err)

@@ -73,6 +73,7 @@ func Run(bao *openbao.Client, isShared func(name string) bool) Result {
 	a.noteHiddenMounts()
 	a.findRoutes()
 	a.checkDuplicateNames()
+	a.checkWildcards()
 	a.checkHostPolicies()
 	a.checkNonHostPolicies()
 	a.noteCrossSigningPolicies()
@@ -131,6 +132,26 @@ func (a *auditor) checkDuplicateNames() {
 					"%s and %s can both request the name %s in a %s certificate", other, r.Host(), c.Name, c.Usage)
 			}
 			owners[c] = r.Host()
+		}
+	}
+}
+
+// checkWildcards finds hosts' wildcards that cover OpenBao's address, a Keylime server or another host's name.
+func (a *auditor) checkWildcards() {
+	roles := fleet.Filter(a.roles, func(r *pkirole.Role) bool { return a.isHost[r.Host()] })
+	if !slices.ContainsFunc(roles, func(r *pkirole.Role) bool { return len(r.Wildcards()) > 0 }) {
+		return
+	}
+	coverage := new(fleet.Coverage)
+	coverage.AddServers(append(a.bao.Fleet().Addresses, a.bao.Address))
+	for _, r := range roles {
+		coverage.AddCertificate(r.Host(), r.Program(), r.Domains, a.isShared)
+	}
+	for _, r := range roles {
+		for _, wildcard := range r.Wildcards() {
+			if covered, found := coverage.Conflict(r.Host(), wildcard); found {
+				a.addFinding(KindNames, "in fleet.toml or in "+r.Path()+", "+covered.Hint(), "%s can request %s, which covers %s", r.Host(), wildcard, covered)
+			}
 		}
 	}
 }

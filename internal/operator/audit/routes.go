@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // A route is an OpenBao path where write access yields certificates for the names of the listed
@@ -73,7 +74,7 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 
 // hostsSignableBy returns the hosts for which a PKI role can sign certificates. If r is a host's
 // role and allows only its listed names, the result is just that host, because checkDuplicateNames
-// reports any overlap.
+// and checkWildcards report any overlap.
 func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 	if a.isHost[r.Host()] {
 		hosts = []string{r.Host()}
@@ -81,8 +82,12 @@ func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 			return hosts
 		}
 	}
+	canImpersonate := func(name string) bool {
+		covering := wildcard.For(name)
+		return !a.isShared(name) && (r.AllowsName(name) || covering != "" && r.AllowsName(covering))
+	}
 	for _, other := range a.roles {
-		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), func(name string) bool { return !a.isShared(name) && r.AllowsName(name) }) {
+		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), canImpersonate) {
 			hosts = append(hosts, other.Host())
 		}
 	}

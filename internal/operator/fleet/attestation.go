@@ -33,11 +33,31 @@ type Attestation struct {
 
 	// Severe is set for a problem that does not go away by itself, in a state that is usually harmless.
 	Severe bool `json:"-"`
+	// Waiting is set for a new host whose first verdict is not due yet.
+	Waiting bool `json:"waiting,omitempty"`
+}
+
+// firstVerdictDue is how long after a host's enrolment Keylime's first verdict may take. It allows for the
+// join, and for the tenant's host joining at the same time.
+const firstVerdictDue = 10 * time.Minute
+
+// MarkIfWaiting describes a host that was enrolled age ago as waiting, if all that it lacks is a first verdict.
+func (index *Attestations) MarkIfWaiting(a *Attestation, age time.Duration) {
+	if a == nil || a.Severe || a.Restricted || age >= firstVerdictDue {
+		return
+	}
+	if index.Poll == nil && a.UUID == "" || a.State == keylimestate.Pending && a.Detail == noVerdictDetail {
+		a.Waiting = true
+		a.Detail = "Keylime's first report takes up to three minutes"
+		a.setHint("", "")
+	}
 }
 
 // String returns the state for display. For an attested host, it says what is checked.
 func (a *Attestation) String() string {
 	switch {
+	case a.Waiting:
+		return "waiting"
 	case a.State != keylimestate.Attested:
 		return string(a.State)
 	case a.Policy != "" && a.Checks == keylimestate.ChecksIdentity:
@@ -54,6 +74,9 @@ func (a *Attestation) String() string {
 
 // Summary is like String, but short enough for a table.
 func (a *Attestation) Summary() string {
+	if a.Waiting {
+		return a.String()
+	}
 	if a.Restricted {
 		return string(a.State) + ", RESTRICTED"
 	}
@@ -194,6 +217,7 @@ func tenantCommand(command, uuid string) string {
 }
 
 const (
+	noVerdictDetail    = "the verifier has no verdict on the Keylime agent yet"
 	onTenantHostPrefix = "On the tenant's host, "
 	agentDownHint      = "Check that the host is up and that its Keylime agent is running."
 	oldVerifierHint    = "Upgrade Keylime's servers, or remove attest. Renewals work without it"
@@ -205,7 +229,7 @@ func (e attestationExplainer) explainState(a *Attestation) {
 	case keylimestate.Attested:
 		e.explainAttested(a)
 	case keylimestate.Pending:
-		a.Detail = "the verifier has no verdict on the Keylime agent yet"
+		a.Detail = noVerdictDetail
 		a.setHintOnHost("This takes up to three minutes. If it takes longer, check the Keylime agent.", doctorCommand)
 	case keylimestate.Failing:
 		e.explainFailure(a)

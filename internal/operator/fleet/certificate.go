@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // Certificate describes a certificate that a host is allowed to request. Each has its own PKI role.
@@ -51,7 +52,7 @@ func (c Certificate) RoleFields() map[string]any {
 	lifetime := int64(c.TTL / time.Second)
 	maps.Copy(fields, map[string]any{
 		"allow_bare_domains": true, "enforce_hostnames": true, "cn_validations": []string{"hostname"},
-		"allow_subdomains": false, "allow_glob_domains": false, "allow_wildcard_certificates": false,
+		"allow_subdomains": false, "allow_glob_domains": false, "allow_wildcard_certificates": slices.ContainsFunc(c.Names, wildcard.Is),
 		"allow_localhost": false, "allow_any_name": false,
 		"allowed_uri_sans": []string{}, "allowed_other_sans": []string{},
 		"server_flag": slices.Contains(c.Usages(), program.UsageServer), "client_flag": slices.Contains(c.Usages(), program.UsageClient),

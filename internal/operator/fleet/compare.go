@@ -43,6 +43,8 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 			c.byPreviousName[h.PreviousName] = h
 		}
 	}
+	c.coverage = f.coverage()
+	c.coverage.AddServers(observed.Addresses)
 	c.rootChecks = observed.rootChecks()
 	c.checkTrustRoots()
 	c.checkServers()
@@ -92,6 +94,7 @@ type comparison struct {
 	options        Options
 	diff           *Diff
 	claimOwners    map[Claim]*Host      // host to which the file assigns each claim
+	coverage       *Coverage            // names in the file, and OpenBao's addresses
 	managedRoles   map[string][]string  // paths of existing managed PKI roles, keyed by host name
 	byPreviousName map[string]*Host     // renamed hosts, keyed by their previous name
 	rootChecks     map[string]RootCheck // keyed by PKI mount
@@ -163,14 +166,17 @@ func (c *comparison) checkConflicts() {
 				"the TPM of host %s already belongs to host %s in OpenBao", h.Name, ownerName)
 		}
 	}
+	fixedRoles := map[string]*pkirole.Role{}
 	for path, role := range c.observed.Roles {
 		host := roleOwner(path)
 		if _, managed := c.managedCertificate(path); managed && (c.fleet.Find(host) != nil || c.findByPreviousName(host) != nil) {
 			c.managedRoles[host] = append(c.managedRoles[host], path)
 		} else if _, enrolled := c.observed.Hosts[host]; enrolled {
 			c.checkRoleConflict(host, path, role)
+			fixedRoles[path] = role
 		}
 	}
+	c.checkWildcardsInOpenBao(fixedRoles)
 }
 
 // checkRoleConflict rejects each name that the given PKI role allows for host, but that the fleet

@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // ConstraintsAllow reports whether the name constraints of every CA in chain allow name (RFC 5280,
@@ -15,6 +17,9 @@ func ConstraintsAllow(chain []*x509.Certificate, name string) bool {
 	return !slices.ContainsFunc(chain, func(ca *x509.Certificate) bool {
 		if ip := net.ParseIP(name); ip != nil {
 			return violatesConstraint(ca.PermittedIPRanges, ca.ExcludedIPRanges, func(n *net.IPNet) bool { return n.Contains(ip) })
+		}
+		if slices.ContainsFunc(ca.ExcludedDNSDomains, func(domain string) bool { return wildcard.Is(name) && wildcard.For(domain) == name }) {
+			return true
 		}
 		return violatesConstraint(ca.PermittedDNSDomains, ca.ExcludedDNSDomains, func(domain string) bool { return isInDomain(name, domain) })
 	})

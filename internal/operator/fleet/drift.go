@@ -44,6 +44,9 @@ type Drift struct {
 	// Planned is true if applying the plan fixes the drift, so the operator has nothing to do.
 	Planned bool `json:"-"`
 
+	// Waiting is true if the drift is expected, and ends by itself.
+	Waiting bool `json:"-"`
+
 	unrecorded bool // whether OpenBao has no record of the host's certificate
 }
 

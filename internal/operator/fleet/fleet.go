@@ -35,6 +35,7 @@ type Host struct {
 	PreviousName string       // value of the "was" key; "" if the host is not renamed
 	Address      string       // DNS name or IP address; "" if the file has none
 	SSH          SSHTarget    // where omen connects to the host
+	SSHSetting   Switch       // whether the file has an "ssh" key that allows or forbids connections
 	TPM          attest.TPMID // "" if the TPM ID comes from SSH or from an approval
 	Boot         BootMode
 	BootSettings signedboot.Settings // used only with BootSigned

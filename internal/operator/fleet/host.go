@@ -134,7 +134,12 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		h.SSH.Host = h.Address
 		return message == "", fmt.Sprintf("address %q %s", text, message), `use one IP address or DNS name, and put any port or user in the "ssh" key`
 	default:
-		return h.SSH.parse(text), fmt.Sprintf("invalid ssh address %q", text), `use "[user@]host[:port]"`
+		h.SSHSetting = v.asSwitch()
+		if h.SSHSetting != Unset {
+			return true, "", ""
+		}
+		h.SSHSetting = On
+		return h.SSH.parse(text), fmt.Sprintf("invalid ssh address %q", text), `use "[user@]host[:port]", or false for a host without SSH`
 	}
 }
 

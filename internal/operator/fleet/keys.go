@@ -76,7 +76,9 @@ var hostKeys = []keySpec{
 	{"auto_quarantine", "`true` lets this host quarantine the other hosts when they fail Keylime's attestation. Set it on a host with `tenant`. Default: unchanged.", boolSchema},
 	{"quarantine", "Another name for `auto_quarantine`. Default: unchanged.", boolSchema},
 	{"push_agent", "`true` if the host runs Keylime's push model agent, which needs the fleet's root but no certificate. Default: `false`.", boolSchema},
-	{"ssh", "The SSH destination, as `[user@]host[:port]`. The host may be an alias from your SSH configuration. Default: `address`, or the host's name.", stringSchema},
+	{"ssh", "The SSH destination, as `[user@]host[:port]`. The host may be an alias from your SSH configuration. " +
+		"With `false`, Omen never connects to the host. Default: `address`, or the host's name.",
+		map[string]any{"anyOf": []any{stringSchema, boolSchema}}},
 	{"tpm", "The host's TPM ID, as printed by `omen-agent identity`. With this key, Omen enrols the host without SSH. " +
 		"For a TPM without an EK certificate, write `uncertified:` before the ID. Nothing then proves that the key is in a TPM. Default: read over SSH.",
 		map[string]any{"type": "string", "pattern": "^(uncertified:)?([Ss][Hh][Aa]256-)?[0-9a-fA-F]{64}$"}},

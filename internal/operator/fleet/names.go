@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 const (
@@ -33,16 +35,31 @@ func (p *parser) parseNames(table map[string]value, key, host string) []string {
 	}
 	var names []string
 	for _, text := range entries {
-		name, problem := NormalizeName(strings.ReplaceAll(text, hostPlaceholder, host))
+		name, problem := NormalizeCertificateName(strings.ReplaceAll(text, hostPlaceholder, host))
 		if problem == "" && slices.Contains(names, name) {
 			problem = "is listed twice"
 		}
 		if problem != "" {
-			p.add(v.line(), cmp.Or(misplacedKeyHint(key), "list exact DNS names and IP addresses, each only once"), "%s: %q %s", key, text, problem)
+			p.add(v.line(), cmp.Or(misplacedKeyHint(key), "list DNS names and IP addresses, each only once. Only a whole first label can be *"), "%s: %q %s", key, text, problem)
 		}
 		names = append(names, name)
 	}
 	return names
+}
+
+// NormalizeCertificateName is like [NormalizeName], but also accepts a wildcard as the first label.
+func NormalizeCertificateName(text string) (name, problem string) {
+	if !wildcard.Is(text) {
+		return NormalizeName(text)
+	}
+	name = strings.ToLower(text)
+	if _, problem := NormalizeName("x" + name[1:]); problem != "" {
+		return name, problem
+	}
+	if strings.Count(name, ".") < 2 {
+		return name, "is a wildcard for a top-level domain, which clients reject"
+	}
+	return name, ""
 }
 
 // NormalizeName returns a DNS name in lower case, or an IP address in the format that OpenBao uses.

@@ -25,6 +25,7 @@ func Parse(file string, text []byte) (*Fleet, error) {
 	p := parseText(file, text)
 	if len(p.errorList) == 0 {
 		p.checkUniqueness()
+		p.checkWildcards()
 		p.checkAttestation()
 	}
 	if err := p.err(file); err != nil {

@@ -130,7 +130,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		"port zero":                  {serverLine + "[host.a]\nssh = \"a:0\"\n", "fleet.toml:3: invalid ssh address"},
 		"a command as user":          {serverLine + "[defaults]\nssh_user = \"root;reboot\"\n", "fleet.toml:3: invalid ssh_user"},
 		"address with a port":        {serverLine + "[host.a]\naddress = \"10.0.0.1:22\"\n", `fleet.toml:3: address "10.0.0.1:22" is not a DNS name`},
-		"a pattern":                  {serverLine + "[host.a]\nnginx = [\"*.test\"]\n", `fleet.toml:3: nginx: "*.test" is a wildcard: list exact`},
+		"a pattern":                  {serverLine + "[host.a]\nnginx = [\"*.test\"]\n", `fleet.toml:3: nginx: "*.test" is a wildcard for a top-level domain`},
 		"a network":                  {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.0/24\"]\n", `fleet.toml:3: nginx: "10.0.0.0/24" is a network`},
 		"a mistyped address":         {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.256\"]\n", `fleet.toml:3: nginx: "10.0.0.256" is not a DNS name`},
 		"umlauts":                    {serverLine + "[host.a]\nnginx = [\"bücher.test\"]\n", `fleet.toml:3: nginx: "bücher.test" has non-ASCII letters, so it must be written in Punycode (xn--…)`},

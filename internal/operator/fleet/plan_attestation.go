@@ -175,7 +175,7 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 
 func policySuffix(policy string) string {
 	if policy == "" {
-		return " (no runtime policy in the fleet file)"
+		return " (no runtime policy, unless it was given one by hand)"
 	}
 	return fmt.Sprintf(" (policy %q)", policy)
 }
@@ -199,6 +199,7 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao
 		return // collectDrift has already recorded a drift for this host
 	}
 	a := c.observed.Keylime.ForHost(name, true)
+	c.observed.Keylime.MarkIfWaiting(a, c.observed.Time.Sub(record.Enrolled))
 	upToDate := len(d.AttestChanges) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
 	if a.State == keylimestate.Attested && upToDate && !a.Severe && !a.Restricted {
 		c.diff.Attested = append(c.diff.Attested, AttestedHost{Host: h.Name, Attestation: a})
@@ -208,10 +209,13 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *Host, record openbao
 		return // the plan already describes the change for this host
 	}
 	drift := &Drift{Host: h.Name, Problem: "Keylime is not attesting the host: " + a.Detail, Hint: strings.TrimSpace(a.Hint + "\n" + a.Command)}
-	if a.State == keylimestate.Pending {
+	switch {
+	case a.Waiting:
+		drift.Problem = "waiting: " + a.Detail
+		drift.Waiting = true
+	case a.State == keylimestate.Pending:
 		drift.Problem = "waiting for Keylime: " + a.Detail
-	}
-	if a.State == keylimestate.Attested {
+	case a.State == keylimestate.Attested:
 		drift.Problem = cmp.Or(a.Detail, "the host is still restricted")
 	}
 	c.diff.Drifts = append(c.diff.Drifts, drift)

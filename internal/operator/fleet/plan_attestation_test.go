@@ -165,3 +165,28 @@ func TestNewAttestIsRefusedOnOldVerifier(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyNewHostWithoutVerdictIsWaiting(t *testing.T) {
+	current := &keylimestate.Poll{Interval: 60}
+	for name, tc := range map[string]struct {
+		poll  *keylimestate.Poll
+		state keylimestate.State
+		age   time.Duration
+		want  string
+	}{
+		"no poll yet":    {nil, "", time.Minute, "waiting"},
+		"no verdict yet": {current, "", time.Minute, "waiting"},
+		"overdue":        {nil, "", time.Hour, "unknown"},
+		"failed poll":    {&keylimestate.Poll{Error: "cannot read the verifier"}, "", time.Minute, "unknown"},
+		"failing":        {current, keylimestate.Failing, time.Minute, "failing"},
+	} {
+		record := keylimestate.Record{Settings: new(keylimestate.Settings)}
+		record.Status.State = tc.state
+		index := NewAttestations(&keylimestate.Fleet{Poll: tc.poll, Hosts: []keylimestate.Host{{Name: "node1", Active: true, Record: record}}})
+		a := index.ForHost("node1", true)
+		index.MarkIfWaiting(a, tc.age)
+		if a.Summary() != tc.want {
+			t.Errorf("%s: %s", name, a.Summary())
+		}
+	}
+}

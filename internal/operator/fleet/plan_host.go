@@ -29,6 +29,7 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	c.planTPMReplacement(d, h, record)
 	listedRoles := c.planListedRoles(d, h)
 	keptRoles := append(listedRoles, c.planUnlistedRoles(d, h, listedRoles)...)
+	c.checkWildcardSupport(d, h, record)
 	c.planGrants(d, h)
 	c.withdrawGrants(d)
 	c.planHandovers(d, record.LastReport())
@@ -48,7 +49,7 @@ func (c *comparison) planHost(h *Host) *HostDiff {
 	case h.TPM != "":
 		d.TPM = h.TPM
 		d.addChange(c.observed.Enrol(h.Name, h.TPM))
-	case c.options.NoSSH:
+	case c.forbidsSSH(h):
 		c.warnf("%s has no TPM ID yet and must join: %s", h.Name, joinHint(h.JoinArgs()))
 	}
 	c.addBootPlan(d, h, record, boot)
@@ -144,12 +145,12 @@ func (c *comparison) retainedNames(d *HostDiff, certificate string, names []stri
 	return names
 }
 
-// releaseNames plans to remove from role the names that the file assigns to another host. It
-// returns the role's remaining names and its fields after that change.
+// releaseNames plans to remove from role the names that the file assigns to another host, and
+// wildcards that cover such names. It returns the role's remaining names and its fields after that change.
 func (c *comparison) releaseNames(d *HostDiff, cert program.Certificate, role *pkirole.Role) ([]string, openbao.Fields) {
 	fields := maps.Clone(role.Fields)
 	remaining := slices.DeleteFunc(role.Names(), func(name string) bool {
-		return slices.ContainsFunc(Claims(cert.Usages(), []string{name}), func(claim Claim) bool {
+		return c.mustGiveUpWildcard(d.Host, role, name) || slices.ContainsFunc(Claims(cert.Usages(), []string{name}), func(claim Claim) bool {
 			return c.claimOwners[claim] != nil && c.claimOwners[claim].Name != d.Host
 		})
 	})

@@ -45,14 +45,13 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 
 // MayConnect reports whether omen uses SSH for a host that has logged in.
 func (h *Host) MayConnect() bool {
-	_, hasSSH := h.values["ssh"]
-	return h.TPM == "" || h.Uncertified || hasSSH
+	return h.SSHSetting == On || h.SSHSetting == Unset && (h.TPM == "" || h.Uncertified)
 }
 
 // usesSSH reports whether omen may connect to the host over SSH. The first rule that applies
 // decides:
 //
-//   - With [Options.NoSSH], omen never connects.
+//   - With [Options.NoSSH] or ssh = false, omen never connects.
 //   - omen connects to a host that the operator named on the command line.
 //   - omen skips a blocked host, which could not log in.
 //   - omen connects if the file has no TPM ID for the host.
@@ -60,9 +59,10 @@ func (h *Host) MayConnect() bool {
 //   - Otherwise the host is enrolled without SSH. omen connects only after its first login, and
 //     only if the file sets "ssh" for it.
 func (c *comparison) usesSSH(h *Host, record openbao.Host, isNamed bool) bool {
-	_, hasSSH := h.values["ssh"]
-	return !c.options.NoSSH && (isNamed || !record.IsBlocked() && (h.TPM == "" || h.Uncertified || hasSSH && record.HasLoggedIn()))
+	return !c.forbidsSSH(h) && (isNamed || !record.IsBlocked() && (h.TPM == "" || h.Uncertified || h.SSHSetting == On && record.HasLoggedIn()))
 }
+
+func (c *comparison) forbidsSSH(h *Host) bool { return c.options.NoSSH || h.SSHSetting == Off }
 
 // Upgrade describes the installation of an omen-agent package on a host.
 type Upgrade struct {

@@ -129,6 +129,9 @@ func (c *comparison) planHandovers(d *HostDiff, r *report.Report) {
 			if owner := c.claimOwners[claim]; owner != nil && owner.Name != d.Host {
 				d.Handovers = Union(d.Handovers, Handover{claim.Name, owner.Name, until})
 			}
+			if covered, found := c.coverage.Conflict(d.Host, claim.Name); found && covered.Host != "" {
+				d.Handovers = Union(d.Handovers, Handover{covered.Name, covered.Host, until})
+			}
 		}
 	}
 }

@@ -191,6 +191,7 @@ func (c *checker) checkAlarms(h *host) {
 		return
 	}
 	for _, a := range h.Report.Alarms {
+		before := len(c.findings)
 		switch {
 		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
 		case (a.Kind == alarm.KindRenewal || a.Kind == alarm.KindSecret) && h.isRestricted():
@@ -205,6 +206,9 @@ func (c *checker) checkAlarms(h *host) {
 		case a.Level != alarm.Info.String():
 			c.add(Warning, StepInstall, h.Name, "The host has reported the alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
 				withHint(statusHint).withHostCommand(statusCommand)
+		}
+		for _, f := range c.findings[before:] {
+			f.alarm = a.Kind
 		}
 	}
 }

@@ -20,6 +20,8 @@ func (c *checker) checkKeylime() {
 		a := h.Keylime
 		switch {
 		case a == nil || a.Detail == "" || !h.HasLoggedIn():
+		case a.Waiting:
+			c.add(NotChecked, StepKeylime, h.Name, "%s.", a.Detail).isWaiting = true
 		case !known:
 			c.noteKeylimeOutage(attestations, h)
 		case !h.IsBlocked() || a.State == keylimestate.Failing:

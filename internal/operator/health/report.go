@@ -45,8 +45,21 @@ type Finding struct {
 	Command string `json:"command,omitempty"`    // shell command that addresses the finding
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
 
-	isNote bool
+	isNote    bool
+	isWaiting bool   // the check cannot run yet, which is expected
+	alarm     string // kind of the host's alarm that the finding reports
 }
+
+// Label returns the finding's level in words.
+func (f *Finding) Label() string {
+	if f.isWaiting {
+		return "waiting"
+	}
+	return strings.ReplaceAll(string(f.Level), "-", " ")
+}
+
+// ReportsAlarm reports whether the finding is about the host's alarm of the given kind.
+func (f *Finding) ReportsAlarm(kind string) bool { return f.alarm == kind }
 
 // hosts returns the hosts that the finding concerns.
 func (f *Finding) hosts() []string {

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // checkRoles checks the PKI role and the permissions for each certificate that a joined host
@@ -47,6 +48,9 @@ func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	role := cert.PKIRole
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)
+	}
+	if len(fleet.Filter(role.Domains, wildcard.Is)) > len(role.Wildcards()) {
+		c.add(Problem, StepSign, h.Name, "The PKI role %s lists a wildcard, but its settings do not allow omen-agent to request it.", role.Path()).withCommand(applyCommand)
 	}
 	if fixes := blockingFields(role, c.Time); len(fixes) > 0 {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s has settings that stop renewals: %s.", role.Path(), strings.Join(slices.Sorted(maps.Keys(fixes)), ", ")).

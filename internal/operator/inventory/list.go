@@ -281,9 +281,9 @@ func (p *listParser) parsePrograms(row sheetRow, h *Host, cells map[column][]str
 func (p *listParser) parseNames(row sheetRow, cell []string) []string {
 	var names []string
 	for _, text := range splitCell(cell) {
-		name, problem := fleet.NormalizeName(strings.TrimSuffix(text, "."))
+		name, problem := fleet.NormalizeCertificateName(strings.TrimSuffix(text, "."))
 		if problem != "" {
-			p.addError(row, quoteTruncated(text)+" "+problem, "use exact DNS names and IP addresses")
+			p.addError(row, quoteTruncated(text)+" "+problem, "use DNS names and IP addresses")
 			continue
 		}
 		if _, err := netip.ParseAddr(name); err != nil && !strings.Contains(name, ".") {

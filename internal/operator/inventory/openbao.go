@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // FromOpenBao imports the hosts that are enrolled in OpenBao, and the names that each host may
@@ -126,8 +127,9 @@ func (inv *Inventory) importRole(h *Host, role *pkirole.Role, policy openbao.Rul
 	}
 	inv.importTTL(h, role)
 	for _, listed := range role.Names() {
-		switch name, problem := fleet.NormalizeName(listed); {
+		switch name, problem := fleet.NormalizeCertificateName(listed); {
 		case problem != "" || !role.AllowsName(name) || fleet.IsLoopback(name):
+		case wildcard.Is(name) && (!slices.Contains(role.Wildcards(), name) || hasKeylimeProgram(programs)):
 		case !fleet.IsIPAddress(name) || !hasKeylimeProgram(programs):
 			h.addNames(cmp.Or(programs[name], programs[""], defaults.Program), name)
 		case h.Address == "" || h.Address == name:

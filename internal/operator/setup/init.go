@@ -133,6 +133,7 @@ func (i *initializer) findAddresses() {
 			"OpenBao's own address is %s, which other hosts cannot reach", i.server.Nodes[0].APIAddress)
 	}
 	i.desired.Addresses = joindoc.DedupAddresses(addresses)
+	i.checkWildcards()
 	for _, address := range i.desired.Addresses {
 		if _, err := attest.Audience(address, i.Bao.Namespace, i.Bao.AuthPath); err != nil {
 			i.Bao.Failf(hint, "%q: %w", address, err)

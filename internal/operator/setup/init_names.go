@@ -36,6 +36,24 @@ func (i *initializer) checkFleetNames(mount string) {
 	}
 }
 
+// checkWildcards records an error if a host's wildcard covers an address that OpenBao is about to publish.
+// That host could impersonate OpenBao to every client that trusts the fleet's root.
+func (i *initializer) checkWildcards() {
+	added := fleet.Subtract(i.desired.Addresses, i.current.Addresses...)
+	if i.current.PKI.Path == "" || len(added) == 0 {
+		return
+	}
+	coverage := new(fleet.Coverage)
+	coverage.AddServers(added)
+	for _, role := range i.hostRoles() {
+		for _, wildcard := range role.Wildcards() {
+			if covered, found := coverage.Conflict(role.Host(), wildcard); found {
+				i.Bao.Failf("choose another address, or first remove the wildcard from fleet.toml and prune it", "%s of host %s covers %s", wildcard, role.Host(), covered)
+			}
+		}
+	}
+}
+
 // hostRoles returns the PKI roles of the enrolled hosts in the fleet's mount. If "omen apply" has not run
 // since the last switch, that mount has none, and hostRoles returns those in the earlier mounts.
 func (i *initializer) hostRoles() []*pkirole.Role {

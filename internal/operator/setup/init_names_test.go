@@ -41,3 +41,14 @@ func TestHintForSecondDomainKeepsFirst(t *testing.T) {
 	f.opts.Domains = []string{"b.test"}
 	baostub.CheckText(t, errhint.Of(f.plan().Err()), "omen init --pki NAME --domain a.test --domain b.test", "")
 }
+
+func TestInitRefusesAddressThatWildcardCovers(t *testing.T) {
+	initCases{
+		"covered": {nil, "*.apps.a.test of host web covers OpenBao's address bao.apps.a.test", ""},
+	}.run(t, func(f *initFixture) {
+		f.opts.Addresses = []string{"https://bao.apps.a.test:8200"}
+		f.Set("auth/tpm/hosts/detailed", baostub.Listing{"web": openbao.Host{}})
+		f.Set("pki_int/roles", baostub.Listing{"web.nginx": nil})
+		f.Set("pki_int/roles/web.nginx", openbao.Fields{"allowed_domains": []string{"*.apps.a.test"}, "allow_bare_domains": true, "allow_wildcard_certificates": true})
+	})
+}

@@ -4,6 +4,7 @@ package snapshot
 
 import (
 	"slices"
+	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -19,6 +20,7 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
 	denied := openbao.IsDenied(stored.Err)
 	for _, h := range hosts {
 		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
+		attestations.MarkIfWaiting(h.Keylime, time.Since(h.Enrolled))
 		if denied && h.Keylime != nil {
 			h.Keylime = &fleet.Attestation{
 				State:   keylimestate.Unknown,

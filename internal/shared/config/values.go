@@ -33,7 +33,7 @@ func checkHostName(name string, maxLen int) error {
 	case parseErr == nil:
 		return errors.New("it is an IP address, which belongs under ip")
 	case strings.Contains(name, "*"):
-		return errors.New("wildcards are not allowed, because they would cover other hosts")
+		return errors.New("wildcards are not allowed here, but only among the names that come from a PKI role")
 	case invalidAt >= 0 && name[invalidAt] >= utf8.RuneSelf:
 		return fmt.Errorf("%q is not allowed in a host name: use the form of the name that starts with xn--", []rune(name[invalidAt:])[0])
 	case invalidAt >= 0:

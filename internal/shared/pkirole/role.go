@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/ryanuber/go-glob"
+
+	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // Role is an OpenBao PKI role. Any client with access to the role can obtain certificates for the
@@ -24,6 +26,7 @@ type Role struct {
 	AllowBareDomains      bool     `json:"allow_bare_domains"`
 	AllowSubdomains       bool     `json:"allow_subdomains"`
 	AllowGlobDomains      bool     `json:"allow_glob_domains"`
+	AllowWildcards        bool     `json:"allow_wildcard_certificates"`
 	AllowAnyName          bool     `json:"allow_any_name"`
 	AllowLocalhost        bool     `json:"allow_localhost"`
 	DomainsTemplate       bool     `json:"allowed_domains_template"`
@@ -107,10 +110,24 @@ func (r *Role) AllowsName(name string) bool {
 	if ip, err := netip.ParseAddr(name); err == nil {
 		return r.allowsIP(ip)
 	}
+	if strings.Contains(name, "*") && !r.AllowWildcards {
+		return false
+	}
 	if r.AllowAnyName || r.AllowLocalhost && (name == "localhost" || name == "localdomain") {
 		return true
 	}
 	return slices.ContainsFunc(r.Domains, func(domain string) bool { return r.domainMatches(domain, name) })
+}
+
+// Wildcards returns the wildcard names that the role both lists and signs, in lower case. It omits the
+// patterns of allow_glob_domains, which only look like such names.
+func (r *Role) Wildcards() (names []string) {
+	for _, domain := range r.Domains {
+		if wildcard.Is(domain) && r.AllowBareDomains && r.AllowWildcards && !r.AllowGlobDomains {
+			names = append(names, strings.ToLower(domain))
+		}
+	}
+	return names
 }
 
 // AllowsP256 reports whether the role accepts CSRs with a P-256 key.
