@@ -52,7 +52,9 @@ func (*runCommand) Run(inv *invocation) error {
 		keylime:     keylimecontroller.New(inv.log, hintFor),
 		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: service.BeginRestart, Log: inv.log},
 	}
-	p.observer = metrics.NewPublisher(inv.ctx, version, c.Metrics, inv.log, p.recordMetrics)
+	publisher := metrics.NewPublisher(inv.ctx, version, c.Metrics, inv.log, p.recordMetrics)
+	publisher.AddKeylimeStates(p.keylime.States)
+	p.observer = publisher
 	ctx, cancel := context.WithCancel(inv.ctx)
 	var loops sync.WaitGroup
 	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.workloadAPI.Run, p.alarms.Run, p.keylime.Run} {

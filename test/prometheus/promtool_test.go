@@ -103,6 +103,8 @@ func TestMetricsPassLint(t *testing.T) {
 	s := &agent.Status{Record: agent.Record{LastAttempt: now, LastSuccess: now, Clock: &agent.Clock{}}, NextRenewal: now}
 	s.Certificates = []agent.Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01", NotAfter: now}}}
 	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: now}}}
+	s.Restriction = "unreachable"
+	m.AddKeylimeStates(func() map[string]string { return map[string]string{"node1": "attested"} })
 	m.ObserveState(agent.State{Time: now, Status: s, Served: map[string]bool{"verifier": true}, TPM: new(host.Condition)})
 	m.ObserveAttempt(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Durations: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
 	text, err := m.Text()

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"funlab.casa/omen/attest"
@@ -82,6 +83,8 @@ type Controller struct {
 
 	suspendedInOpenBao bool // whether quarantines were suspended at the last read
 
+	states atomic.Pointer[map[string]string] // see States
+
 	duplicateHosts    []string       // names of the hosts whose TPM has registered more than one agent
 	restrictionAlarms []agent.Alarm  // from the last read of OpenBao
 	savedAlarms       *[]agent.Alarm // nil until this process has saved alarms
@@ -121,6 +124,7 @@ func (c *Controller) AlarmsChanged() <-chan struct{} { return c.alarmsChanged }
 
 func (c *Controller) switchTo(tenant Tenant) {
 	c.tenant = tenant
+	c.states.Store(nil)
 	c.session = nil
 	c.rejectedUntil = time.Time{}
 	if tenant != nil {
@@ -202,6 +206,7 @@ func (c *Controller) poll(ctx context.Context, countFailures bool) (followUp boo
 func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool) (followUp bool) {
 	quarantineEnabled := c.tenant.Config().Quarantine
 	if c.isBackingOff() && !quarantineEnabled {
+		c.states.Store(nil)
 		return false
 	}
 	start := time.Now()
@@ -223,6 +228,7 @@ func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool)
 		c.quarantines.countPoll(nil, false, false)
 	}
 	if errors.Is(err, install.ErrNotInstalled) { // the renewal loop already reports a missing tenant certificate
+		c.states.Store(nil)
 		return false
 	}
 	if err != nil {
@@ -231,6 +237,7 @@ func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool)
 	c.pollFailed = err != nil
 	p.trackLapses(countFailures)
 	p.trackRestrictions()
+	p.publishStates()
 	c.raiseAlarms()
 	c.log.Debug("polled Keylime", "duration", time.Since(start), "agents", len(p.agents))
 	return p.followUp

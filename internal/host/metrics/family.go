@@ -30,10 +30,13 @@ var (
 	buildInfoFamily = Family{"omen_build_info", Gauge, "Always 1. The labels give the version of omen-agent and of Go.", []string{"version", "goversion"}}
 )
 
+var attestedFamily = Family{"omen_keylime_attested", Gauge, "1 if Keylime attests a host as intended, or 0 if not. The label state says why. " +
+	"Only the tenant's host has it, and only while its polls succeed.", []string{"host", "state"}}
+
 // Families returns the descriptions of all metrics. Tests use it to check the documentation and the
 // alerting rules.
 func Families() []Family {
-	families := []Family{renewalsFamily, refusalsFamily, commandsFamily, durationFamily, buildInfoFamily}
+	families := []Family{renewalsFamily, refusalsFamily, commandsFamily, durationFamily, buildInfoFamily, attestedFamily}
 	for _, g := range gauges {
 		families = append(families, g.Family)
 	}

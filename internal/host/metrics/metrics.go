@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // Metrics holds the metrics of one agent process. Counters start at zero in each process, as
@@ -45,6 +46,17 @@ func New(version, textfile string, log *slog.Logger) *Metrics {
 	m.registry.MustRegister(m.renewals, m.refusals, m.commands, m.duration, buildInfo, prometheus.CollectorFunc(m.collect))
 	m.initCounters()
 	return m
+}
+
+// AddKeylimeStates adds the metric for the hosts that this host polls. states returns each host's state,
+// keyed by its name.
+func (m *Metrics) AddKeylimeStates(states func() map[string]string) {
+	description := prometheus.NewDesc(attestedFamily.Name, attestedFamily.Help, attestedFamily.Labels, nil)
+	m.registry.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		for host, state := range states() {
+			out <- prometheus.MustNewConstMetric(description, prometheus.GaugeValue, boolToFloat(state == string(keylimestate.Attested)), host, state)
+		}
+	}))
 }
 
 // initCounters creates the series that alerting rules depend on, with the value zero. Prometheus

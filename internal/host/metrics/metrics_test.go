@@ -170,7 +170,11 @@ func TestConcurrentScrapeAndUpdate(t *testing.T) {
 // returns, with the same types, help strings and labels.
 func TestFamiliesListsAllExportedMetrics(t *testing.T) {
 	m := New("v", "", slog.New(slog.DiscardHandler))
-	m.ObserveState(testState())
+	state := testState()
+	state.Restriction = "unreachable"
+	m.ObserveState(state)
+	m.AddKeylimeStates(func() map[string]string { return map[string]string{"node1": "attested", "node2": "failing"} })
+	wantLines(t, m, `omen_restricted{cause="unreachable"} 1`, `omen_keylime_attested{host="node1",state="attested"} 1`, `omen_keylime_attested{host="node2",state="failing"} 0`)
 	m.ObserveAttempt(agent.Attempt{Result: agent.RenewalSucceeded, Step: agent.StepProbe, Durations: map[agent.Step]time.Duration{agent.StepTPM: 1}, Commands: map[string]int{"Quote": 1}})
 	exported := parseFamilies(t, m)
 	for _, family := range Families() {
