@@ -101,7 +101,11 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	case err != nil:
 		return true, nil, addLikelyCauses(hs, c.next, svc, err)
 	}
-	hs.config.Log.Info("service restarted", "service", svc.controller.Name(), "address", svc.address, "took", time.Since(start).Round(time.Millisecond))
+	message := "service restarted"
+	if svc.action == ActReload && !wasStopped {
+		message = "service reloaded"
+	}
+	hs.config.Log.Info(message, "service", svc.controller.Name(), "address", svc.address, "took", time.Since(start).Round(time.Millisecond))
 	return true, unverified, nil
 }
 

@@ -18,8 +18,9 @@ import (
 	"funlab.casa/omen/internal/host/journald"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/clidoc"
-	"funlab.casa/omen/internal/util/termcolor"
+	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 const configPath = config.DefaultPath
@@ -30,8 +31,8 @@ type cli struct {
 	Config      string             `help:"Configuration file." default:"${config}" placeholder:"FILE"`
 	Output      string             `help:"Output format." enum:"text,json" default:"text"`
 	JSON        bool               `name:"json" help:"Print JSON. The same as --output=json."`
-	LogLevel    string             `help:"Minimum level of log messages." enum:"debug,info,warn,error" default:"info"`
-	LogFormat   string             `help:"Format of the log on standard error. auto selects journal under systemd, and text otherwise." enum:"auto,text,json,journal" default:"auto"`
+	LogLevel    string             `help:"Minimum level of log messages. debug also shows each request." enum:"debug,info,warn,error" default:"info"`
+	LogFormat   string             `help:"Format of the log on standard error. auto selects journal under systemd, sentences in a terminal, and text otherwise." enum:"auto,text,json,journal" default:"auto"`
 	ShowVersion clidoc.VersionFlag `name:"version" short:"V" help:"Show the version."`
 
 	Join  joinCommand  `cmd:"" group:"Get certificates" help:"Enrol this host and install its first certificates."`
@@ -85,14 +86,21 @@ type invocation struct {
 	statusLine *statusLine // wraps standard error; nil if that is not a terminal
 }
 
-func (c *cli) newInvocation(ctx context.Context, stdout, stderr io.Writer) *invocation {
+func (c *cli) newInvocation(ctx context.Context, command string, stdout, stderr io.Writer) *invocation {
 	inv := &invocation{cli: c, stdout: stdout}
-	if termcolor.IsTerminal(stderr) {
+	width := termwrap.Width(stderr)
+	if width > 0 {
 		inv.statusLine = &statusLine{out: stderr}
 		stderr = inv.statusLine
 	}
-	inv.log = slog.New(c.newLogHandler(stderr))
+	handler := c.newLogHandler(stderr)
+	// The daemon's messages need their times, and debugging needs every field.
+	if width > 0 && c.LogFormat == "auto" && c.LogLevel != "debug" && command != "run" {
+		handler = sentenceHandler{out: termwrap.NewWriter(stderr, width), level: logLevels[c.LogLevel]}
+	}
+	inv.log = slog.New(handler)
 	inv.ctx = service.WithProgress(ctx, daemon.NewWaitLogger(inv.log))
+	inv.ctx = requestlog.NewContext(inv.ctx, inv.log)
 	return inv
 }
 

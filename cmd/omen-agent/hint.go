@@ -15,6 +15,9 @@ import (
 
 // serverHint returns the hint for a failed request to OpenBao.
 func serverHint(err error, e *bao.Error) string {
+	if e.Rule == attest.RuleEKCertificate && strings.Contains(err.Error(), "CN=swtpm-localca") {
+		return swtpmHint + ticketConsumedHint(err)
+	}
 	if h, ok := ruleHints[e.Rule]; ok {
 		return withTPMID(h, err) + ticketConsumedHint(err)
 	}
@@ -45,6 +48,10 @@ func ticketConsumedHint(err error) string {
 	}
 	return ""
 }
+
+// swtpmHint is the hint for a refused EK certificate that a hypervisor's swtpm has issued.
+const swtpmHint = "this is a virtual machine, and OpenBao must trust its hypervisor. On the hypervisor, put swtpm-localca-rootca-cert.pem and issuercert.pem " +
+	"from /var/lib/swtpm-localca into one file. Then ask an operator to run: omen init --virtual-roots FILE"
 
 // replacedTPMHint is the hint for an enrolled host that has a new TPM, for example after a
 // motherboard replacement.

@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/util/buildinfo"
 	"funlab.casa/omen/internal/util/clidoc"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 // version is set by the linker. Otherwise main derives it from the build information.
@@ -65,7 +66,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if parsed == nil { // kong has already printed the help text
 		return 0
 	}
-	return reportError(stderr, parsed.Run(c.newInvocation(ctx, stdout, stderr)))
+	return reportError(stderr, parsed.Run(c.newInvocation(ctx, parsed.Command(), stdout, stderr)))
 }
 
 func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
@@ -84,6 +85,7 @@ func reportError(stderr io.Writer, err error) int {
 	if err == nil {
 		return 0
 	}
+	stderr = termwrap.NewWriter(stderr, termwrap.Width(stderr))
 	termsafe.Fprintf(stderr, "omen-agent: error: %s\n", err)
 	if h := hintFor(err); h != "" {
 		termsafe.Fprintf(stderr, "omen-agent: hint: %s\n", h)

@@ -19,7 +19,7 @@ func TestVerifyOutputForSkippedCheck(t *testing.T) {
 	}
 	output := func(format string) (stdout, stderr string) {
 		var out, log strings.Builder
-		must.OK(t, showFindings((&cli{Output: format}).newInvocation(t.Context(), &out, &log), found))
+		must.OK(t, showFindings((&cli{Output: format}).newInvocation(t.Context(), "verify", &out, &log), found))
 		return out.String(), log.String()
 	}
 

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"flag"
 	"io"
@@ -22,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
+	"funlab.casa/omen/internal/util/termcolor"
 )
 
 var update = flag.Bool("update", false, "update the golden files")
@@ -82,16 +82,18 @@ func TestStatusOutputMatchesGolden(t *testing.T) {
 	time.Local = time.UTC
 	t.Cleanup(func() { time.Local = savedLocation })
 	for name, status := range sampleStatuses() {
-		var text bytes.Buffer
-		printStatus(columnWriter{w: &text}, status, noon)
-		checkGolden(t, name+".txt", text.Bytes())
-		for line := range strings.Lines(text.String()) {
+		show := func(w io.Writer) {
+			must.OK(t, termcolor.PrintJSONOrTable(w, false, status, func(w io.Writer, s *agent.Status) { printStatus(columnWriter{w: w}, s, noon) }))
+		}
+		text := termtest.Capture(t, "dumb", "", show)
+		checkGolden(t, name+".txt", []byte(text))
+		for line := range strings.Lines(text) {
 			if utf8.RuneCountInString(strings.TrimSuffix(line, "\n")) > 80 || strings.ContainsAny(line, "\x1b\t") {
 				t.Errorf("%s: %q", name, line)
 			}
 		}
-		colored := termtest.Capture(t, "xterm", "", func(w io.Writer) { printStatus(columnWriter{w: w}, status, noon) })
-		if stripped := ansiEscapePattern.ReplaceAllString(colored, ""); colored == text.String() || stripped != text.String() {
+		colored := termtest.Capture(t, "xterm", "", show)
+		if stripped := ansiEscapePattern.ReplaceAllString(colored, ""); colored == text || stripped != text {
 			t.Errorf("%s in color:\n%s", name, colored)
 		}
 		encoded, err := json.MarshalIndent(status, "", "  ")
@@ -110,16 +112,5 @@ func checkGolden(t *testing.T, name string, got []byte) {
 	must.OK(t, err)
 	if diff := cmp.Diff(string(want), string(got)); diff != "" {
 		t.Errorf("%s: %s", name, diff)
-	}
-}
-
-func TestWrap(t *testing.T) {
-	for text, want := range map[string][]string{
-		"": {""}, "one": {"one"}, "a b c": {"a b c"}, "aaaa bbbbb cc": {"aaaa bbbbb", "cc"},
-		"longer-than-ten-characters x": {"longer-than-ten-characters", "x"}, "üüüü ööööö": {"üüüü ööööö"},
-	} {
-		if diff := cmp.Diff(want, wrap(text, 10)); diff != "" {
-			t.Errorf("%q: %s", text, diff)
-		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 func TestSlowServiceIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var output bytes.Buffer
-		inv := (&cli{LogLevel: "info", LogFormat: "text"}).newInvocation(t.Context(), &output, &output)
+		inv := (&cli{LogLevel: "info", LogFormat: "text"}).newInvocation(t.Context(), "renew", &output, &output)
 		blockUntilDone := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 		if err := service.Await(inv.ctx, service.Untouched{What: "db.service"}, blockUntilDone); err == nil {
 			t.Error("Await succeeded, want a timeout")

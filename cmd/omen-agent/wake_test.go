@@ -14,7 +14,7 @@ import (
 
 // A command that fails may still have installed some certificate sets.
 func TestFailedCommandWakesDaemon(t *testing.T) {
-	inv := new(cli).newInvocation(t.Context(), io.Discard, io.Discard)
+	inv := new(cli).newInvocation(t.Context(), "run", io.Discard, io.Discard)
 	a, _ := agent.NewReadOnly(&config.Config{}, t.TempDir(), inv.log)
 	woken, stop := a.ListenForWake(t.Context())
 	defer stop()

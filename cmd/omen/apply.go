@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
@@ -63,7 +62,7 @@ func (c *applyCommand) Run(s *session) error {
 	r.OnResult = func(r *rollout.Result) {
 		output.Hosts = append(output.Hosts, r)
 		if s.cli.Output != "json" && r.Err == nil {
-			printHostResult(s.stdout, r)
+			_ = termcolor.PrintJSONOrTable(s.stdout, false, r, printHostResult) // a closed stdout must not stop the rollout
 		}
 	}
 	r.OnProgress = func(p rollout.Progress) { printProgress(s.stderr, p) }
@@ -243,13 +242,8 @@ func printAttestedHosts(w io.Writer, attested []fleet.AttestedHost) {
 
 // printHostResult prints the result for one host, with one row per certificate. It is called as
 // soon as the rollout to that host has finished.
-func printHostResult(w io.Writer, r *rollout.Result) {
+func printHostResult(rows io.Writer, r *rollout.Result) {
 	prefix := termsafe.Line(r.Host) + "\t"
-	if r.TPM != "" {
-		prefix += fleet.ShortTPMID(r.TPM) + "\t"
-	}
-	rows := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	defer func() { _ = rows.Flush() }() // ignore errors: a closed stdout must not stop the rollout
 	if r.Upgraded != nil {
 		termsafe.Fprintf(rows, "%supgraded omen-agent %s → %s, and its checks passed\n", termsafe.Text(prefix), r.Upgraded.From, r.Upgraded.To)
 	}

@@ -19,28 +19,30 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/util/termcolor"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // A certificate is "in use" only if the host says so.
 func TestPrintHostResult(t *testing.T) {
 	until := time.Date(2026, 12, 19, 15, 17, 0, 0, time.UTC)
 	var output strings.Builder
-	printHostResult(&output, &rollout.Result{Host: "spire", Served: []remote.InstalledCertificate{
+	show := func(r *rollout.Result) { must.OK(t, termsafe.PrintJSONOrTable(&output, false, r, printHostResult)) }
+	show(&rollout.Result{Host: "spire", Served: []remote.InstalledCertificate{
 		{Certificate: "verifier", CommonName: "verifier.test", NotAfter: until, Observed: observed.InUse},
 		{Certificate: "verifier-client", CommonName: "verifier.test", NotAfter: until},
 		{Certificate: "registrar", CommonName: "registrar.test", NotAfter: until, UnverifiedReason: "it is not running", Hint: "start it"},
 		{Certificate: "nginx", CommonName: "www.test", NotAfter: until, UnverifiedReason: "nothing listens", Hint: "add in its server { }:\nssl_certificate a;"},
 	}})
-	printHostResult(&output, &rollout.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.InstalledCertificate{{Certificate: "nginx", CommonName: "web3.test", NotAfter: until}}})
-	printHostResult(&output, &rollout.Result{Host: "web4", ManualJoinArgs: []string{"nginx", "shop"}})
-	printHostResult(&output, &rollout.Result{Host: "web5"})
+	show(&rollout.Result{Host: "web3", TPM: "sha256-fb29aaf4bb", Served: []remote.InstalledCertificate{{Certificate: "nginx", CommonName: "web3.test", NotAfter: until}}})
+	show(&rollout.Result{Host: "web4", ManualJoinArgs: []string{"nginx", "shop"}})
+	show(&rollout.Result{Host: "web5"})
 	const want = `spire  verifier         verifier.test in use, expires 2026-12-19 15:17:00 UTC
 spire  verifier-client  verifier.test installed as a client certificate, expires 2026-12-19 15:17:00 UTC
 spire  registrar        registrar.test installed but not verified, expires 2026-12-19 15:17:00 UTC: it is not running
                         hint from the host: start it
 spire  nginx            hint from the host: add in its server { }:
                         ssl_certificate a;
-web3  sha256-fb29aaf4…  web3.test installed, expires 2026-12-19 15:17:00 UTC
+web3  web3.test installed, expires 2026-12-19 15:17:00 UTC
 web4  to finish, run the join command on the host. To print that command, run: omen join-command nginx shop
 web5  done
 `

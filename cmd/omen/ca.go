@@ -57,10 +57,7 @@ func printCAs(w io.Writer, a setup.CAStatus) {
 			root = ca
 		}
 	}
-	if root.URL != "" {
-		termsafe.Fprintf(w, "phones and browsers:\t%s  (compare the SHA-256 before you trust it)\n", root.URL)
-	}
-	termsafe.Fprintf(w, "other machines:\tomen ca --pem > omen-root.crt\n")
+	termsafe.Fprintf(w, "for clients:\tomen ca --pem > omen-root.crt\n")
 	if len(root.Domains) == 0 {
 		termsafe.Fprintf(w, "\tAnyone who controls OpenBao can impersonate any website to clients that trust this root. To limit it to your domain: omen ca replace --domain NAME\n")
 	} else {

@@ -17,11 +17,13 @@ import (
 type cli struct {
 	Output      string             `help:"Output format." enum:"text,json" default:"text"`
 	JSON        bool               `name:"json" help:"Print JSON. The same as --output=json."`
+	LogLevel    string             `help:"With debug, show each request to OpenBao and Keylime." enum:"debug,info" default:"info"`
 	ShowVersion clidoc.VersionFlag `name:"version" short:"V" help:"Show the version."`
 
 	Init       initCommand       `cmd:"" group:"Set up" help:"Set up OpenBao so that hosts can get certificates."`
 	AutoUnseal autoUnsealCommand `cmd:"" group:"Set up" help:"Unseal OpenBao at startup with this machine's TPM."`
 	Import     importCommand     `cmd:"" group:"Set up" help:"Create fleet.toml from OpenBao or from a list of machines."`
+	Validate   validateCommand   `cmd:"" group:"Set up" help:"Check fleet.toml without a server or a token."`
 	Plan       planCommand       `cmd:"" group:"Set up" help:"Show what \"omen apply\" would change."`
 	Apply      applyCommand      `cmd:"" group:"Set up" help:"Apply fleet.toml to OpenBao, and to hosts over SSH."`
 
@@ -36,6 +38,7 @@ type cli struct {
 	Host   hostCommand   `cmd:"" group:"Inspect" help:"Show one host in detail."`
 	Audit  auditCommand  `cmd:"" group:"Inspect" help:"Check OpenBao for risky permissions and settings."`
 
+	Renew      renewCommand      `cmd:"" group:"Manage hosts" help:"Make hosts renew their certificates now, over SSH."`
 	Quarantine quarantineCommand `cmd:"" group:"Manage hosts" help:"Block a host, and optionally revoke its certificates."`
 	Enable     enableCommand     `cmd:"" group:"Manage hosts" help:"Unblock a quarantined or disabled host."`
 	Replace    replaceCommand    `cmd:"" group:"Manage hosts" name:"replace-tpm" aliases:"replace" help:"Assign a new TPM to a host, as after a motherboard swap."`
@@ -52,7 +55,8 @@ type cli struct {
 	Version    versionCommand           `cmd:"" group:"Other" help:"Show the version."`
 	Help       clidoc.HelpCommand       `cmd:"" group:"Other" help:"Show the help for a command."`
 
-	Manual clidoc.ManPageCommand `cmd:"" hidden:"" help:"Print the manual page."`
+	Manual       clidoc.ManPageCommand `cmd:"" hidden:"" help:"Print the manual page."`
+	CompleteHost completeHostCommand   `cmd:"" hidden:"" help:"Print the hosts in fleet.toml. Used by the completion scripts."`
 }
 
 // AfterApply is a kong hook that implements --json.
@@ -71,6 +75,7 @@ type session struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 
+	connectedFile string            // fleet file of the client for OpenBao; "" if the command has no client
 	fleetText     map[string][]byte // cached fleet file, keyed by its path
 	fileNamespace *fleet.Namespace  // set if the namespace in use comes only from the fleet file
 }

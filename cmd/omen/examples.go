@@ -38,6 +38,12 @@ func (*importCommand) Examples() []clidoc.Example {
 	}
 }
 
+func (*validateCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{
+		{Purpose: "Check a change before you commit it", Command: "omen validate"},
+	}
+}
+
 func (*planCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Preview the changes", Command: "omen plan"},
@@ -107,6 +113,12 @@ func (*auditCommand) Examples() []clidoc.Example {
 	}
 }
 
+func (*renewCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{
+		{Purpose: "Renew the certificates of two hosts", Command: "omen renew web3 web4"},
+	}
+}
+
 func (*quarantineCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Block a compromised host and revoke its certificates", Command: "omen quarantine web3 --revoke"},
@@ -127,7 +139,7 @@ func (*replaceCommand) Examples() []clidoc.Example {
 
 func (*removeCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "Remove a host that you have retired", Command: "omen remove web3"},
+		{Purpose: "Remove a host that you have retired, and revoke its certificates", Command: "omen remove web3 --revoke"},
 	}
 }
 

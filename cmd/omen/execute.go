@@ -19,8 +19,7 @@ func (s *session) runPlan(plan *plan.Plan, yes bool) error {
 	return showResult(s, plan, printCompletedSteps)
 }
 
-// executePlan prints a plan, asks once for confirmation, and executes it. After a failure, it
-// prints which steps were completed.
+// executePlan prints a plan, asks once for confirmation, and executes it.
 func (s *session) executePlan(plan *plan.Plan, yes bool, question string) error {
 	if err := plan.Err(); err != nil {
 		return err
@@ -30,6 +29,12 @@ func (s *session) executePlan(plan *plan.Plan, yes bool, question string) error 
 	if err := s.confirm(yes || len(plan.Steps) == 0, question); err != nil {
 		return err
 	}
+	return s.executeConfirmed(plan)
+}
+
+// executeConfirmed executes a plan that the operator has confirmed. After a failure, it prints which
+// steps were completed.
+func (s *session) executeConfirmed(plan *plan.Plan) error {
 	plan.OnWait = func() { termsafe.Fprintf(s.stderr, "waiting for another operator to finish changing the fleet\n") }
 	if err := plan.Execute(); err != nil {
 		for _, step := range plan.Steps {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest"
 	hostreport "funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
@@ -26,8 +27,8 @@ type hostCommand struct {
 
 // Help returns the long description for "omen host --help".
 func (*hostCommand) Help() string {
-	return `Shows the host's state, TPM, certificates and last login, what changed at its last boot, and what to do next.
-It also shows what "omen status" finds about the host.`
+	return `Begins with the verdict, its cause and the next step, followed by everything else that "omen status" finds about
+the host. It then shows the host's TPM, certificates and last login, and what changed at its last boot.`
 }
 
 // Run prints the details of one host.
@@ -39,10 +40,7 @@ func (c *hostCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	output.Findings = s.findingsAbout(bao.Child(), &output.Host)
 	output.NextSteps = health.NextSteps(output.Findings)
-	return showResult(s, output, func(w io.Writer, o hostOutput) {
-		printHostDetail(rowWriter{w}, o, time.Now())
-		printHostFindings(rowWriter{w}, o)
-	})
+	return showResult(s, output, func(w io.Writer, o hostOutput) { printHost(w, o, time.Now()) })
 }
 
 // findingsAbout turns its own errors into findings, so that the host's record can still be shown.
@@ -71,13 +69,6 @@ type hostOutput struct {
 	Findings []*health.Finding `json:"findings"` // what "omen status" finds about the host
 }
 
-func printHostFindings(r rowWriter, o hostOutput) {
-	for _, f := range o.Findings {
-		lines := slices.Concat([]string{f.Message}, strings.Split(f.Hint, "\n"), []string{f.LabeledCommand()})
-		r.writeRow(strings.ReplaceAll(string(f.Level), "-", " "), fleet.Subtract(lines, "")...)
-	}
-}
-
 // rowWriter writes two-column output with a label on the left.
 type rowWriter struct{ w io.Writer }
 
@@ -97,20 +88,20 @@ var enrolmentDescriptions = map[string]string{
 }
 
 func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
-	r.writeRow(d.Name, d.State+", "+formatLogin(&d.Host, now))
-	if change := d.StateChange; change != nil && d.IsBlocked() {
-		r.writeRow(d.State, strings.TrimSuffix(fmt.Sprintf("%s by %s: %s", termsafe.Time(change.At), change.By, change.Reason), ": "))
-	}
-	if refusal := d.LastRefusal; refusal != nil {
+	r.writeRow("state", d.State+", "+formatLogin(&d.Host, now))
+	hasRefusedBoot := slices.ContainsFunc(d.Boots, func(b *openbao.BootVerdict) bool { return !b.Accepted && len(b.Findings) > 0 })
+	if refusal := d.LastRefusal; refusal != nil && (refusal.Rule != string(attest.RuleBootPolicy) || !hasRefusedBoot) { // the boot's rows have the details
 		r.writeRow("REFUSED", fmt.Sprintf("%s, by rule %s: %s", formatAgo(refusal.At, now), refusal.Rule, unquoteIfQuoted(refusal.Detail)))
 	}
 	for _, a := range d.Alarms {
 		r.writeRow("ALARM", fmt.Sprintf("%s, %s, %s: %s", a.Rule, formatAgo(a.At, now), termsafe.Count(a.Count, "time"), unquoteIfQuoted(a.Detail)))
 	}
 	if d.Report != nil {
-		r.writeRow("agent", fmt.Sprintf("%s (reported %s)", d.Report.Version, termsafe.Time(d.Report.At)))
+		r.writeRow("omen-agent", fmt.Sprintf("%s (reported %s)", d.Report.Version, termsafe.Time(d.Report.At)))
 		for _, a := range d.Report.Alarms {
-			r.writeRow("host alarm", fmt.Sprintf("%s: %s since %s", a.Level, a.Kind, termsafe.Time(a.Since)))
+			if !slices.ContainsFunc(d.Findings, func(f *health.Finding) bool { return f.ReportsAlarm(a.Kind) }) {
+				r.writeRow("host alarm", fmt.Sprintf("%s: %s since %s", a.Level, a.Kind, termsafe.Time(a.Since)))
+			}
 		}
 	}
 	ids := make([]string, len(d.TPMIDs))
@@ -121,7 +112,7 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 	r.writeRow("enrolled", fmt.Sprintf("%s (%s)", termsafe.Time(d.Enrolled), cmp.Or(enrolmentDescriptions[d.EnrolmentMethod], d.EnrolmentMethod)))
 	r.writeRow("auth roles", strings.Join(d.Roles, ", "))
 	for _, c := range d.Certificates {
-		r.writeRow(c.Name, fmt.Sprintf("%s (%s certificate)", strings.Join(c.Names, ", "), strings.Join(c.Usages, " and ")), formatCertificateDetail(c, now))
+		r.writeRow("certificate", fmt.Sprintf("%s: %s (%s)", c.Name, strings.Join(c.Names, ", "), strings.Join(c.Usages, " and ")), formatCertificateDetail(c, now))
 	}
 	if d.Report != nil {
 		for _, secret := range d.Report.Secrets {
@@ -193,6 +184,8 @@ func printBootVerdict(r rowWriter, h *snapshot.Host, b *openbao.BootVerdict, now
 		verdict = "REFUSED"
 	case len(b.FindingsOf(h.BootExemptions...)) > 0:
 		verdict = "allowed by an exemption from " + strings.Join(h.BootExemptions, ", ")
+	case len(b.WouldRefuse) > 0 && (len(h.PCRDigests) > 0 || h.SignedBoot.IsEnforced()):
+		verdict = "allowed by its boot policy; would be refused if you also enforced " + strings.Join(b.WouldRefuse, ", ")
 	case len(b.WouldRefuse) > 0:
 		verdict = "allowed (monitor mode); would be refused if you enforced " + strings.Join(b.WouldRefuse, ", ")
 	}

@@ -26,7 +26,7 @@ import (
 // CODE by the approval code of a pending machine. The slow commands run only with the build tag
 // "long".
 var (
-	quickCommands = []string{"version", "schema", "settings web -f FILE", "help", "completion bash", "hosts", "pending", "unban", "join-command nginx tenant", "ca show --pem"}
+	quickCommands = []string{"version", "schema", "settings web -f FILE", "validate -f FILE", "help", "completion bash", "hosts", "pending", "unban", "join-command nginx tenant", "ca show --pem"}
 	slowCommands  = []string{
 		"status -f FILE", "hosts --problems", "hosts --output json", "host web", "host gone", "audit -f FILE", "ca show",
 		"init --commands", "init --commands --auth-path auth/new --pki pki_new_int --keylime --domain example.test", "init --yes", "init --policies",
@@ -63,9 +63,10 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 
 // TestHostileServerTestsCoverAllCommands checks that every command is listed in quickCommands or
 // slowCommands. "omen auto-unseal" is exempt, because it needs a TPM and systemd and has its own
-// tests. So is "omen runtime-policy", which needs a Keylime verifier.
+// tests. So is "omen runtime-policy", which needs a Keylime verifier, and "omen renew", which
+// sends no request to OpenBao.
 func TestHostileServerTestsCoverAllCommands(t *testing.T) {
-	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal", "runtime-policy create", "runtime-policy add", "runtime-policy check"})
+	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal", "renew", "runtime-policy create", "runtime-policy add", "runtime-policy check"})
 	visitCommands(commandModel(t).Node, nil, func(path []string) {
 		if !slices.ContainsFunc(commands, func(line string) bool { return strings.HasPrefix(line+" ", strings.Join(path, " ")+" ") }) {
 			t.Errorf("omen %s is not tried", strings.Join(path, " "))

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 type hostsCommand struct {
@@ -26,7 +28,14 @@ type hostsCommand struct {
 	Unseen     durationFlag `name:"not-seen-for" aliases:"unseen" placeholder:"DURATION" help:"List only hosts that have not logged in for this long, such as 7d."`
 	EndsWithin durationFlag `name:"expires-within" aliases:"ends-within" placeholder:"DURATION" help:"List only hosts with a certificate that is missing or expires within this time, such as 12h."`
 	Ends       bool         `name:"expires" aliases:"ends" help:"Look up certificate expiry even if there are more than 1,000 hosts."`
+	Wide       bool         `help:"In a terminal, show all columns, as in piped output."`
 	Problems   bool         `help:"Print only each host's problems and warnings, as \"omen status\" finds them. Exit with code 10 if there are any."`
+}
+
+// Help returns the long description for "omen hosts --help".
+func (*hostsCommand) Help() string {
+	return `In a terminal, the table has the main columns, followed by each refused login, certificate, boot and version
+that needs attention. "omen status" also says what to do about them.`
 }
 
 // maxHostsForExpiryLookup is the number of hosts above which "omen hosts" skips looking up
@@ -59,9 +68,16 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 		snapshot.LoadSecureBoot(bao, hosts)
 	}
 	snapshot.AddAttestations(bao, hosts)
+	if c.Wide && termcolor.IsTerminal(s.stdout) {
+		s.stdout = termwrap.NewWriter(s.stdout, math.MaxInt) // wrapping would destroy the columns
+	}
 	return showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*snapshot.Host) {
 		if len(hosts) == 0 && c.EndsWithin > 0 {
 			termsafe.Fprintf(w, "no hosts found with a certificate that expires within %s\n", fleet.FormatLifetime(time.Duration(c.EndsWithin)))
+			return
+		}
+		if termcolor.IsTerminal(w) && !c.Wide && len(hosts) > 0 {
+			printHostSummaries(w, hosts, now)
 			return
 		}
 		printHosts(w, hosts, now)
@@ -141,15 +157,18 @@ func keylimeState(h *snapshot.Host) string {
 	return h.Keylime.Summary()
 }
 
-func formatLastSeen(h *snapshot.Host, now time.Time) string {
-	lastSeen := formatAgo(h.LastSeen, now)
+func formatLastLogin(h *snapshot.Host, now time.Time) string {
 	if h.HasLoggedIn() && h.LastSeen.IsZero() {
-		lastSeen = "unknown"
+		return "unknown"
 	}
+	return formatAgo(h.LastSeen, now)
+}
+
+func formatLastSeen(h *snapshot.Host, now time.Time) string {
 	if h.LastRefusal == nil {
-		return lastSeen
+		return formatLastLogin(h, now)
 	}
-	return fmt.Sprintf("%s, refused %s: %s", lastSeen, formatAgo(h.LastRefusal.At, now), h.LastRefusal.Rule)
+	return fmt.Sprintf("%s, refused %s: %s", formatLastLogin(h, now), formatAgo(h.LastRefusal.At, now), h.LastRefusal.Rule)
 }
 
 func formatAgentVersion(h *snapshot.Host) string {

@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -24,6 +25,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/buildinfo"
 	"funlab.casa/omen/internal/util/clidoc"
+	"funlab.casa/omen/internal/util/requestlog"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 // version is set by the linker. Otherwise main derives it from the build information.
@@ -51,6 +54,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	}
 	c := new(cli)
 	parser, err := newParser(c, stdout, stderr)
+	debugLog := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	stderr = termwrap.NewWriter(stderr, termwrap.Width(stderr))
 	if err != nil {
 		return handleError(stderr, err)
 	}
@@ -64,12 +69,15 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if parsed == nil { // the parser has already printed the help text
 		return 0
 	}
+	if c.LogLevel == "debug" {
+		ctx = requestlog.NewContext(ctx, debugLog)
+	}
 	s := &session{ctx: ctx, cli: c, stdin: stdin, stdout: stdout, stderr: stderr}
 	// Connect to OpenBao lazily, only for commands whose Run method has a client parameter.
 	if err := parsed.BindToProvider(func() *openbao.Client { return s.open(fleetFileOf(parsed)) }); err != nil {
 		return handleError(stderr, err)
 	}
-	code := handleError(stderr, parsed.Run(s))
+	code := handleError(stderr, s.explainUnsetAddress(parsed.Run(s)))
 	s.noteNamespace(code != 0)
 	return code
 }

@@ -36,6 +36,7 @@ auto-unseal" stores anything on the local machine.`,
 		Sections: []clidoc.Section{{Title: "FLEET FILE", Entries: fleetKeyEntries()}},
 		Files: []clidoc.Entry{
 			{Name: "fleet.toml", Text: "The fleet file, in the current directory."},
+			{Name: "/usr/share/doc/omen/", Text: "The manual."},
 			{Name: "/usr/share/doc/omen/examples/fleet.toml", Text: "An example fleet file."},
 			{Name: "/usr/share/omen/fleet.schema.json", Text: "The JSON schema of the fleet file, for editors."},
 			{Name: "/usr/share/omen/prometheus/omen.rules.yml", Text: "Prometheus alert rules for the metrics of omen-agent."},

@@ -22,7 +22,8 @@ func (s *session) open(fleetFile string) *openbao.Client { return s.connect(flee
 // connect returns a client for the namespace of a fleet file. Commands without --file pass the default
 // file, so that a suggested command such as "omen remove" acts on the same fleet as "omen apply".
 func (s *session) connect(fleetFile string) *openbao.Client {
-	namespace, err := s.selectNamespace(cmp.Or(fleetFile, defaultFleetFile))
+	s.connectedFile = cmp.Or(fleetFile, defaultFleetFile)
+	namespace, err := s.selectNamespace(s.connectedFile)
 	bao := openbao.Connect(s.ctx)
 	bao.Fail(err)
 	return bao.WithNamespace(namespace)

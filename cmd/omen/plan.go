@@ -190,7 +190,11 @@ func printDrift(w io.Writer, drifts []*fleet.Drift, unreported []string) {
 		hosts[[2]string{drift.Problem, drift.Hint}] = append(hosts[[2]string{drift.Problem, drift.Hint}], drift.Host)
 	}
 	for _, drift := range drifts {
-		if affectedHosts := hosts[[2]string{drift.Problem, drift.Hint}]; affectedHosts[0] == drift.Host {
+		switch affectedHosts := hosts[[2]string{drift.Problem, drift.Hint}]; {
+		case affectedHosts[0] != drift.Host:
+		case drift.Waiting:
+			termsafe.Fprintf(w, "%s  %s\n", abbreviateList(affectedHosts), drift.Problem)
+		default:
 			termsafe.Fprintf(w, "%s  %s\n  hint: %s\n", termcolor.Paint(w, termcolor.Red, "! "+strings.Join(affectedHosts, ", ")), drift.Problem, termsafe.Lines(drift.Hint, "    "))
 		}
 	}

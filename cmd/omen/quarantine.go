@@ -44,7 +44,7 @@ func (c *quarantineCommand) Validate() error {
 	return nil
 }
 
-// quarantineOutput is the JSON output of "omen quarantine --revoke".
+// quarantineOutput is the JSON output of "omen quarantine --revoke" and "omen remove --revoke".
 type quarantineOutput struct {
 	*plan.Plan
 	*admin.Revocation
@@ -64,26 +64,36 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	if plan.Done == 0 {
 		return err
 	}
-	// The order matters. Look for live tokens before listing the certificates, and revoke only
-	// after the quarantine, when the hosts can no longer get new certificates.
-	liveTokens := admin.ValidTokenWarnings(bao, names...)
-	revokePlan, revocation := admin.Revoke(bao, names...)
-	revocation.Unrevocable = append(revocation.Unrevocable, liveTokens...)
-	if revokeErr := revokePlan.Execute(); revokeErr != nil {
-		revocation.Unrevocable = append(revocation.Unrevocable, revokeErr.Error())
-		err = cmp.Or(err, revokeErr)
-	}
+	revocation, revokeErr := revokeQuarantined(bao, names)
 	showErr := showResult(s, quarantineOutput{plan, revocation}, printRevocation) // even after a failure, list what was revoked
-	if err := cmp.Or(err, showErr); err != nil {
+	if err := cmp.Or(err, revokeErr, showErr); err != nil {
 		return err
 	}
 	return errorIfDifferent(len(revocation.Shared)+len(revocation.Unrevocable) > 0)
+}
+
+// revokeQuarantined revokes the certificates of hosts that can no longer get new certificates. Its result
+// lists what was revoked even if there is an error.
+func revokeQuarantined(bao *openbao.Client, names []string) (*admin.Revocation, error) {
+	// Look for live tokens before listing the certificates, because a token could sign another.
+	liveTokens := admin.ValidTokenWarnings(bao, names...)
+	revokePlan, revocation := admin.Revoke(bao, names...)
+	revocation.Unrevocable = append(revocation.Unrevocable, liveTokens...)
+	err := revokePlan.Execute()
+	if err != nil {
+		revocation.Unrevocable = append(revocation.Unrevocable, err.Error())
+	}
+	return revocation, err
 }
 
 func printRevocation(w io.Writer, output quarantineOutput) {
 	if output.Done == len(output.Steps) {
 		termsafe.Fprintf(w, "logins are refused from now on\n")
 	}
+	printRevokedCertificates(w, output.Revocation)
+}
+
+func printRevokedCertificates(w io.Writer, output *admin.Revocation) {
 	for _, c := range output.Revoked {
 		termsafe.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
 	}

@@ -3,14 +3,22 @@
 package main
 
 import (
+	"cmp"
+	"io"
+	"strings"
+
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 type removeCommand struct {
-	Names []string `arg:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
-	Yes   bool     `short:"y" help:"Do not ask for confirmation."`
+	Names  []string `arg:"" placeholder:"HOST" help:"Host names, or patterns such as 'web*'."`
+	Revoke bool     `help:"First quarantine the hosts, and revoke their certificates."`
+	Yes    bool     `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen remove --help".
@@ -18,11 +26,57 @@ func (*removeCommand) Help() string {
 	return `Deletes the host's PKI roles, policy, record and identity. Its TPM stays banned until you run "omen unban".
 Remove the host from fleet.toml as well.
 
-The host's certificates stay valid until they expire. To revoke them, run "omen quarantine HOST --revoke"
-first.`
+Without --revoke, the host's certificates stay valid until they expire, and omen can no longer find them.
+
+With --revoke, the host stays quarantined instead if a certificate cannot be revoked. Exit code 10 means
+that the host was removed, but that a certificate which may belong to another host was not revoked.`
 }
 
 // Run removes hosts from OpenBao and bans their TPMs.
 func (c *removeCommand) Run(s *session, bao *openbao.Client) error {
-	return s.runPlan(admin.Remove(bao, snapshot.ExpandPatterns(bao, c.Names)...), c.Yes)
+	names := snapshot.ExpandPatterns(bao, c.Names)
+	removal := admin.Remove(bao, names...)
+	if c.Revoke {
+		return c.revokeAndRemove(s, removal, names)
+	}
+	removal.Notef("the certificates stay valid until they expire. Only --revoke revokes them, and not after the removal")
+	return s.runPlan(removal, c.Yes)
+}
+
+func (c *removeCommand) revokeAndRemove(s *session, removal *plan.Plan, names []string) error {
+	quarantine := admin.Quarantine(removal.Bao, names...)
+	if err := quarantine.Err(); err != nil {
+		return err
+	}
+	printEach(s.stderr, "  %s\n", stepDescriptions(quarantine))
+	termsafe.Fprintf(s.stderr, "  revoke the certificates of %s\n", strings.Join(names, ", "))
+	printEach(s.stderr, "  %s\n", stepDescriptions(removal))
+	printEach(s.stderr, "note: %s\n", removal.Notes)
+	if err := s.confirm(c.Yes, "Continue?"); err != nil {
+		return err
+	}
+	if err := s.executeConfirmed(quarantine); err != nil {
+		return err
+	}
+	revocation, err := revokeQuarantined(removal.Bao, names)
+	// The removal deletes the PKI roles, by which omen finds a host's certificates.
+	if err == nil && len(revocation.Unrevocable) > 0 {
+		err = errhint.Errorf("fix the cause, and run the same command again. To remove the host anyway, leave out --revoke",
+			"nothing was removed, because some certificates may still be valid. The quarantine is in effect")
+	}
+	if err == nil {
+		err = s.executeConfirmed(removal)
+	}
+	showErr := showResult(s, quarantineOutput{removal, revocation}, printRemoval)
+	if err := cmp.Or(err, showErr); err != nil {
+		return err
+	}
+	return errorIfDifferent(len(revocation.Shared) > 0)
+}
+
+func printRemoval(w io.Writer, output quarantineOutput) {
+	printRevokedCertificates(w, output.Revocation)
+	if output.Done == len(output.Steps) {
+		printCompletedSteps(w, output.Plan)
+	}
 }

@@ -4,14 +4,75 @@ package main
 
 import (
 	"context"
-	"errors"
+	"fmt"
+	"io"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
+
+type renewCommand struct {
+	Hosts []string `arg:"" placeholder:"HOST" help:"Names of hosts in the fleet file."`
+	File  string   `short:"f" default:"fleet.toml" placeholder:"FILE" help:"Fleet file that says how to reach the hosts."`
+}
+
+// Help returns the long description for "omen renew --help".
+func (*renewCommand) Help() string {
+	return `Runs "omen-agent renew" on one host after another, which replaces all of the host's certificates and reloads
+its services. It needs no token. It skips a host on which omen-agent.service is stopped, because that pauses
+renewals. The exit code is 1 if any host has not renewed.`
+}
+
+// renewResult is an element of the JSON output of "omen renew".
+type renewResult struct {
+	Host  string `json:"host"`
+	Error string `json:"error,omitempty"`
+}
+
+// Run makes the hosts renew. They take turns, so that the servers behind a load balancer do not all
+// restart at once.
+func (c *renewCommand) Run(s *session) error {
+	file, err := s.readFleet(c.File)
+	if err != nil {
+		return err
+	}
+	if err := checkHostsListed(file, c.Hosts); err != nil {
+		return err
+	}
+	client := new(remote.Client)
+	var results []renewResult
+	var failed []string
+	for _, name := range fleet.Union(nil, c.Hosts...) {
+		termsafe.Fprintf(s.stderr, "Renewing on %s...\n", name)
+		result := renewResult{Host: name}
+		if err := renewUnlessPaused(s.ctx, client, file.Find(name)); err != nil {
+			termsafe.Fprintf(s.stderr, "%s: %s", name, termsafe.Text(formatFailure(&rollout.Result{Err: err})))
+			result.Error = err.Error()
+			failed = append(failed, name)
+		}
+		results = append(results, result)
+	}
+	if err := showResult(s, results, printRenewals); err != nil {
+		return err
+	}
+	if len(failed) > 0 {
+		return fmt.Errorf("not renewed: %s", abbreviateList(failed))
+	}
+	return nil
+}
+
+func printRenewals(w io.Writer, results []renewResult) {
+	for _, r := range results {
+		if r.Error == "" {
+			termsafe.Fprintf(w, "%s has renewed its certificates\n", r.Host)
+		}
+	}
+}
 
 // renewFlags holds the flags of the commands that let a refused host log in again.
 type renewFlags struct {
@@ -54,12 +115,15 @@ func (f renewFlags) reachableHosts(s *session, names []string) (hosts []*fleet.H
 }
 
 func renewUnlessPaused(ctx context.Context, client *remote.Client, h *fleet.Host) error {
+	if h.SSHSetting == fleet.Off {
+		return errhint.Errorf("run this on the host: omen-agent renew", "the fleet file has ssh = false for the host")
+	}
 	stopped, err := client.IsAgentStopped(ctx, h)
 	if err != nil {
 		return err
 	}
 	if stopped {
-		return errors.New("omen-agent.service is stopped")
+		return errhint.Errorf("unless renewals are paused on purpose, start it with: "+termsafe.Command("omen", "apply", h.Name), "omen-agent.service is stopped")
 	}
 	return client.Renew(ctx, h)
 }

@@ -126,10 +126,6 @@ func findingColor(level health.Level) termcolor.Color {
 }
 
 func printFinding(w io.Writer, f *health.Finding, hosts []string) {
-	level := string(f.Level)
-	if f.Level == health.NotChecked {
-		level = "not checked"
-	}
 	subject := f.Host
 	switch {
 	case f.Host == "":
@@ -137,7 +133,7 @@ func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 	case len(hosts) > 1:
 		subject = strconv.Itoa(len(hosts)) + " hosts"
 	}
-	termsafe.Fprintf(w, "%s\t%s\t%s\n", subject, termcolor.Paint(w, findingColor(f.Level), level), f.Message)
+	termsafe.Fprintf(w, "%s\t%s\t%s\n", subject, termcolor.Paint(w, findingColor(f.Level), f.Label()), f.Message)
 	if len(hosts) > 1 {
 		termsafe.Fprintf(w, "\t\tHosts: %s\n", abbreviateList(hosts))
 	}

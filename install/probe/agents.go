@@ -10,6 +10,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"funlab.casa/omen/internal/util/requestlog"
 )
 
 // maxListBytes bounds a verifier's list of agents. An agent takes about 1 KiB.
@@ -96,7 +98,7 @@ func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	response, err := c.http.Do(request)
+	response, err := requestlog.Send(request, c.http.Do)
 	if err != nil {
 		return nil, c.target.wrapIfWrongLeaf(err)
 	}

@@ -12,6 +12,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"funlab.casa/omen/internal/util/requestlog"
 )
 
 // maxResponseSize is the default limit for a response body, in bytes.
@@ -102,7 +104,7 @@ func doJSON(ctx context.Context, client *http.Client, method, url string, out an
 	if err != nil {
 		return err
 	}
-	response, err := client.Do(request)
+	response, err := requestlog.Send(request, client.Do)
 	if err != nil {
 		return err
 	}

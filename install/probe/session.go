@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"time"
 
+	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -68,7 +69,7 @@ func (s *Session) Do(ctx context.Context, r Request, response any) error {
 	if err != nil {
 		return err
 	}
-	resp, err := s.http.Do(request)
+	resp, err := requestlog.Send(request, s.http.Do)
 	if err != nil {
 		return s.target.wrapIfWrongLeaf(err)
 	}

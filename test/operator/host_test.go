@@ -18,12 +18,12 @@ func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
-	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, never logged in$`, `run "omen-agent renew" on the host`)
+	runOmen(t, "", "host", "web").expect(0, `(?m)^state +active, never logged in$`, `run "omen-agent renew" on the host`)
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	web.Login()
-	runOmen(t, "", "host", "web").expect(0, `(?m)^web +active, logged in \d+s ago`, string(web.ID), `(?m)^nginx +web.example.test \(server certificate\)`,
+	runOmen(t, "", "host", "web").expect(0, `(?m)^state +active, logged in \d+s ago`, string(web.ID), `(?m)^certificate +nginx: web.example.test \(server\)`,
 		`(?m)^ +expires in 23h .*, serial number [0-9a-f:]+, issued$`, `(?m)^changed \d+s ago +the boot loader or the kernel .*PCR 4`)
 	var got struct {
 		Name  string

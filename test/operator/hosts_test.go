@@ -3,6 +3,8 @@
 package operator
 
 import (
+	"os"
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
@@ -32,4 +34,16 @@ func TestHostsCommand(t *testing.T) {
 	runOmen(t, "", "hosts").expect(3, "omen: error: .*HTTP 403")
 	t.Setenv("BAO_ADDR", "https://"+startClosingListener(t))
 	runOmen(t, "", "hosts").expect(4, "omen: error: ")
+}
+
+func TestDebugLogShowsRequestsButNoToken(t *testing.T) {
+	server.NewFleet(t)
+	r := runOmen(t, "", "hosts", "--log-level=debug")
+	r.expect(0, `level=DEBUG msg=request method=GET host=\S+ path=/v1/auth/tpm/\S+ status=\d+`)
+	if token := os.Getenv("BAO_TOKEN"); strings.Contains(r.stderr, token) {
+		t.Errorf("the log has the token %q", token)
+	}
+	if quiet := runOmen(t, "", "hosts"); quiet.stderr != "" {
+		t.Errorf("without the flag, omen logs:\n%s", quiet.stderr)
+	}
 }

@@ -47,3 +47,25 @@ func TestCommandsAcceptHostPatterns(t *testing.T) {
 		t.Errorf("the remaining hosts are %q", remaining)
 	}
 }
+
+func TestRemoveRevokesOnlyOnRequest(t *testing.T) {
+	f := server.NewFleet(t)
+	serials := map[string]string{}
+	for _, name := range []string{"web", "db", "mail"} {
+		serials[name] = f.Enrol(name, "nginx", name+".example.test").Renew(fleettest.PKIPath, name+".nginx", name+".example.test")
+	}
+	runOmen(t, "", "remove", "web", "--revoke").expect(2, "revoke the certificates of web", "hint: .*--yes")
+	runOmen(t, "", "hosts", "web").expect(0, "active")
+	runOmen(t, "", "remove", "web", "--revoke", "-y").expect(0, "(?m)^revoked: .*"+serials["web"], "(?m)^done$")
+	runOmen(t, "", "remove", "db", "-y").expect(0, "note: the certificates stay valid")
+
+	f.Patch(fleettest.PKIPath+"/roles/mail.nginx", map[string]any{"no_store": true})
+	runOmen(t, "", "remove", "mail", "--revoke", "-y").expect(1, "not revoked: nginx", "nothing was removed")
+	runOmen(t, "", "hosts", "mail").expect(0, "quarantined")
+	if remaining := f.List(fleettest.AuthPath + "/host"); !slices.Equal(remaining, []string{"mail"}) {
+		t.Errorf("the remaining hosts are %q", remaining)
+	}
+	if revoked := f.RevokedSerials(fleettest.PKIPath); !slices.Contains(revoked, serials["web"]) || slices.Contains(revoked, serials["db"]) {
+		t.Errorf("of %q, these are revoked: %q", serials, revoked)
+	}
+}

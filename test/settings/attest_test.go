@@ -107,3 +107,13 @@ pid_file = "/run/omen-agent/push.pid"
 	h.run(0, "omen-agent renew")
 	f.wantContains(f.runAsOperator(exitWaiting, "omen ca replace --yes"), "start issuing certificates from")
 }
+
+// testRequireAttestation checks that the limit reaches the auth method. Package quickstart tests
+// restrictions, which need a real agent.
+func testRequireAttestation(f *fixture, lvl level) {
+	f.initialize("--keylime")
+	agent := f.newStockHost("agent")
+	_, table := f.newKeylimeServer()
+	f.apply(lvl.agentFleetWith(agent, "require_attestation", `"3h"`, "false") + "attest = true\n" + table)
+	f.wantContains(f.runAsOperator(0, "bao read -format=json auth/tpm/keylime"), `"limit": 10800`)
+}

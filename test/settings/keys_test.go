@@ -38,9 +38,11 @@ func testsByKey() map[string]func(*fixture) {
 		"boot_options":  testBootOptions,
 		"boot_signers":  testBootSigners,
 		"secrets":       testSecrets,
-		"ssh_user":      testSSHUser,
-		"trust":         testTrust,
-		"ttl":           testTTL,
+
+		"require_attestation": testRequireAttestation,
+		"ssh_user":            testSSHUser,
+		"trust":               testTrust,
+		"ttl":                 testTTL,
 	} {
 		for _, lvl := range []level{inDefaults, inGroup, inHost} {
 			all[string(lvl)+"."+key] = func(f *fixture) { test(f, lvl) }
@@ -112,6 +114,12 @@ func testSSH(f *fixture) {
 	h.startSSH("deploy", 2222)
 	f.apply(fmt.Sprintf("[host.unresolvable]\nssh_user = \"nobody\"\nssh = \"deploy@%s:2222\"\nnginx = %q\n", h.IP, h.FQDN()))
 	f.wantNames(h.certificate(), h.FQDN())
+
+	before := h.certificate()
+	f.wantContains(f.runAsOperator(0, "omen renew unresolvable"), "unresolvable has renewed")
+	if h.certificate().Equal(before) {
+		f.Error("omen renew has not replaced the certificate")
+	}
 }
 
 func testSSHUser(f *fixture, lvl level) {

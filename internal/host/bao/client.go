@@ -24,6 +24,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/util/dial"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -282,7 +283,7 @@ type boundedTransport struct{ inner http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
 func (b boundedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	response, err := b.inner.RoundTrip(request)
+	response, err := requestlog.Send(request, b.inner.RoundTrip)
 	if err != nil {
 		return nil, err
 	}

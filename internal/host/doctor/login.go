@@ -5,6 +5,7 @@ package doctor
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/agent"
@@ -159,7 +160,8 @@ func checkLogin(ctx context.Context, env *checkEnv) []Result {
 	case l.rejectedBy() == "" && errors.As(l.err, new(*bao.Error)):
 		return notApplicable("the auth method did not respond (see auth-mount)")
 	case l.rejectedBy() == attest.RuleEKCertificate:
-		return problemResult(string(l.tpmID), env.Hint(l.err), "%v%s", l.err, agent.EKIssuerNote(ctx, &env.config.TPM))
+		err := fmt.Errorf("%w%s", l.err, agent.EKIssuerNote(ctx, &env.config.TPM))
+		return problemResult(string(l.tpmID), env.Hint(err), "%v", err)
 	}
 	return problemResult(string(l.tpmID), env.Hint(l.err), "%v", l.err)
 }

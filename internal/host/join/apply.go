@@ -7,10 +7,13 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
@@ -134,12 +137,16 @@ func (j *Join) activate(ctx context.Context, h *hostState) (*Result, error) {
 // installed all that Keylime needs. The host gets its other certificates once it is attested, which may
 // depend on this join, as after a reinstallation.
 func (j *Join) mayFinishLater(a *agent.Agent, err error) bool {
-	certs := slices.DeleteFunc(a.State().Certificates, func(c agent.Certificate) bool { return !inKeylimeSet(*c.Config) })
-	if !agent.IsRestricted(err) || len(certs) == 0 || slices.ContainsFunc(certs, func(c agent.Certificate) bool { return c.Serial == "" }) {
+	if !agent.IsRestricted(err) || !hasAllForKeylime(a.State().Certificates) {
 		return false
 	}
 	j.Log.Warn("the other certificates will be installed once Keylime attests this host", "cause", err)
 	return true
+}
+
+func hasAllForKeylime(certs []agent.Certificate) bool {
+	certs = slices.DeleteFunc(certs, func(c agent.Certificate) bool { return !inKeylimeSet(*c.Config) })
+	return len(certs) > 0 && !slices.ContainsFunc(certs, func(c agent.Certificate) bool { return c.Serial == "" })
 }
 
 // enableKeylime enables Keylime's units. It runs after the last step that can cause a rollback.
@@ -169,10 +176,21 @@ func (j *Join) renew(ctx context.Context, a *agent.Agent, names []string) error 
 		return err
 	})
 	if errors.Is(err, service.ErrNotFound) {
-		err = errhint.Errorf("install the service. If it is installed, specify in "+j.ConfigPath+" how the service starts, and then join again. Add a [[certificate]] with the service's profile, followed by "+
-			"[certificate.service] with unit = … or start = […]", "%w", err)
+		err = errhint.Errorf(j.missingServiceHint(err), "%w", err)
 	}
 	return err
+}
+
+// missingServiceHint returns the hint for an error that wraps [service.ErrNotFound].
+func (j *Join) missingServiceHint(err error) string {
+	for _, profile := range keylime.Profiles() {
+		isMeant := profile.Program != "" && strings.Contains(err.Error(), profile.Program+": "+service.ErrNotFound.Error())
+		if _, lookErr := exec.LookPath(profile.Program); isMeant && lookErr != nil {
+			return "install " + profile.Program + " on this host, because Omen does not install Keylime. Then try again"
+		}
+	}
+	return "install the service. If it is installed, specify in " + j.ConfigPath + " how the service starts, and then join again. Add a [[certificate]] with the service's profile, followed by " +
+		"[certificate.service] with unit = … or start = […]"
 }
 
 // onlyUnlistedFailed reports whether a renewal of names has renewed all that the join command lists.

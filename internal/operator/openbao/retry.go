@@ -16,6 +16,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/internal/util/dial"
+	"funlab.casa/omen/internal/util/requestlog"
 )
 
 // retryPolicy retries requests while OpenBao restarts or enforces a rate limit. It retries all
@@ -51,7 +52,7 @@ type limitedTransport struct{ http.RoundTripper }
 // RoundTrip limits the size of the response body, and rejects a 404 response that does not come
 // from OpenBao.
 func (t limitedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	response, err := t.RoundTripper.RoundTrip(request)
+	response, err := requestlog.Send(request, t.RoundTripper.RoundTrip)
 	if err != nil {
 		return nil, err
 	}

@@ -30,24 +30,30 @@ type CompletionCase struct {
 // the given cases, and must offer every visible command and flag.
 func CheckCompletions(t *testing.T, app *kong.Application, cases []CompletionCase) {
 	t.Helper()
+	ForEachShell(t, func(t *testing.T, shell string) {
+		var lines []string
+		for _, tc := range cases {
+			lines = append(lines, tc.Line)
+		}
+		walkCommands(app.Node, []string{app.Name}, func(_ *kong.Node, path []string) {
+			lines = append(lines, strings.Join(path, " ")+" ", strings.Join(path, " ")+" --")
+		})
+		completions := Complete(t, shell, app, lines)
+		for _, tc := range cases {
+			tc.check(t, completions[tc.Line])
+		}
+		walkCommands(app.Node, []string{app.Name}, func(node *kong.Node, path []string) {
+			checkCommandCompletions(t, completions, node, strings.Join(path, " ")+" ")
+		})
+	})
+}
+
+// ForEachShell runs a subtest for bash, zsh and fish.
+func ForEachShell(t *testing.T, test func(t *testing.T, shell string)) {
+	t.Helper()
 	testenv.Require(t, testenv.Program("zsh"), testenv.Program("fish"))
 	for shell := range shellCommands {
-		t.Run(shell, func(t *testing.T) {
-			var lines []string
-			for _, tc := range cases {
-				lines = append(lines, tc.Line)
-			}
-			walkCommands(app.Node, []string{app.Name}, func(_ *kong.Node, path []string) {
-				lines = append(lines, strings.Join(path, " ")+" ", strings.Join(path, " ")+" --")
-			})
-			completions := Complete(t, shell, app, lines)
-			for _, tc := range cases {
-				tc.check(t, completions[tc.Line])
-			}
-			walkCommands(app.Node, []string{app.Name}, func(node *kong.Node, path []string) {
-				checkCommandCompletions(t, completions, node, strings.Join(path, " ")+" ")
-			})
-		})
+		t.Run(shell, func(t *testing.T) { test(t, shell) })
 	}
 }
 

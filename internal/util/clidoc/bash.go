@@ -25,7 +25,11 @@ func Bash(app *kong.Application) string {
 	}
 	out.WriteString("    esac\n    case \"$command\" in\n")
 	for _, c := range commands {
-		fmt.Fprintf(&out, "    %s) words=%s ;;\n", shellQuote(c.path), shellQuote(strings.Join(c.completionWords(), " ")))
+		words := shellQuote(strings.Join(c.completionWords(), " "))
+		if completer := c.argumentCompleter(); completer != "" {
+			words += `" $(` + completer + `)"`
+		}
+		fmt.Fprintf(&out, "    %s) words=%s ;;\n", shellQuote(c.path), words)
 	}
 	fmt.Fprintf(&out, bashTail, app.Name, shellIdentifier(app.Name))
 	return out.String()

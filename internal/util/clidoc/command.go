@@ -171,3 +171,20 @@ func (c command) groups() (groups []commandGroup) {
 	}
 	return groups
 }
+
+// argumentCompleter returns the shell command that prints the candidates for c's first argument, or "".
+// For an argument with the placeholder HOST, that is the program's hidden command complete-host.
+func (c command) argumentCompleter() string {
+	if len(c.node.Positional) == 0 {
+		return ""
+	}
+	program := c.node
+	for program.Parent != nil {
+		program = program.Parent
+	}
+	name := "complete-" + strings.ToLower(c.node.Positional[0].Tag.PlaceHolder)
+	if !slices.ContainsFunc(program.Children, func(child *kong.Node) bool { return child.Name == name }) {
+		return ""
+	}
+	return program.Name + " " + name + " 2>/dev/null"
+}

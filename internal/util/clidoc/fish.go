@@ -17,6 +17,9 @@ func Fish(app *kong.Application) string {
 		for _, child := range c.children {
 			fmt.Fprintf(&out, "complete -c %s -n %s -a %s -d %s\n", app.Name, fishQuote(c.fishSubcommandCondition()), fishQuote(child.Name), fishQuote(child.Help))
 		}
+		if completer := c.argumentCompleter(); completer != "" {
+			fmt.Fprintf(&out, "complete -c %s -n %s -a %s\n", app.Name, fishQuote(c.fishCommandCondition()), fishQuote("("+completer+")"))
+		}
 		for _, flag := range c.flags {
 			out.WriteString(c.fishFlag(app.Name, flag))
 		}

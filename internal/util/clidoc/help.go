@@ -5,9 +5,10 @@ package clidoc
 import (
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/alecthomas/kong"
+
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 const (
@@ -23,7 +24,7 @@ func help(app *kong.Application, node *kong.Node) string {
 	fmt.Fprintf(&w, "Usage: %s\n", c.usage(app.Name))
 	for _, paragraph := range c.description() {
 		if !isVerbatim(paragraph) {
-			paragraph = strings.Join(wrapWords(paragraph, helpWidth), "\n")
+			paragraph = strings.Join(termwrap.Fill(paragraph, helpWidth), "\n")
 		}
 		fmt.Fprintf(&w, "\n%s\n", paragraph)
 	}
@@ -106,7 +107,7 @@ func (w *helpWriter) writeColumns(title string, entries []Entry, width int) {
 			fmt.Fprintln(w, indent+name)
 			name = ""
 		}
-		for _, line := range wrapWords(e.Text, helpWidth-width-2*len(indent)) {
+		for _, line := range termwrap.Fill(e.Text, helpWidth-width-2*len(indent)) {
 			fmt.Fprintf(w, "%s%-*s%s%s\n", indent, width, name, indent, line)
 			name = ""
 		}
@@ -121,17 +122,4 @@ func (w *helpWriter) writeExamples(examples []Example) {
 	for _, line := range exampleLines(examples) {
 		fmt.Fprintln(w, strings.TrimRight("  "+line, " "))
 	}
-}
-
-// wrapWords fills lines of at most width characters with the words of text. It never splits a word.
-func wrapWords(text string, width int) (lines []string) {
-	line := ""
-	for word := range strings.FieldsSeq(text) {
-		if line != "" && utf8.RuneCountInString(line+" "+word) > width {
-			lines = append(lines, line)
-			line = ""
-		}
-		line = strings.TrimSpace(line + " " + word)
-	}
-	return append(lines, line)
 }

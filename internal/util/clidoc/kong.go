@@ -51,6 +51,9 @@ func Parse(parser *kong.Kong, args []string) (*kong.Context, error) {
 	case errors.Is(err, errVersionRequested):
 		return parser.Parse(append(globalFlagArgs(parseErr.Context), "version"))
 	}
+	if suggestion := suggest(parser, parseErr); suggestion != nil {
+		return nil, suggestion
+	}
 	if node := parseErr.Context.Selected(); node != nil && node.Name != "help" {
 		return nil, errhint.Errorf(`run "`+parser.Model.Name+" help "+commandPath(node)+`" for its usage and examples`, "%w", err)
 	}

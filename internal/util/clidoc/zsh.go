@@ -28,8 +28,10 @@ func (c command) zshFunction(program string) string {
 	for _, flag := range c.acceptedFlags() {
 		specs = append(specs, zshFlagSpecs(flag)...)
 	}
-	if len(c.node.Positional) > 0 {
-		// One spec covers all positional arguments, because zsh rejects a second "*" spec.
+	// One spec covers all positional arguments, because zsh rejects a second "*" spec.
+	if completer := c.argumentCompleter(); completer != "" {
+		specs = append(specs, shellQuote("*: :{compadd -- $("+completer+")}"))
+	} else if len(c.node.Positional) > 0 {
 		specs = append(specs, shellQuote("*: :"))
 	}
 	var out strings.Builder

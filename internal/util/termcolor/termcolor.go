@@ -11,9 +11,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"golang.org/x/sys/unix"
-
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 // Color is a text color, given as the parameters of an ECMA-48 SGR sequence. The zero value leaves
@@ -31,22 +30,15 @@ const (
 // sgrPrefix starts an SGR sequence, which ends at the next "m".
 const sgrPrefix = "\x1b["
 
-// IsTerminal reports whether w is a terminal.
+// IsTerminal reports whether w is a terminal, or a table that [PrintJSONOrTable] prints to a terminal.
 func IsTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+	_, isTable := w.(*terminalTable)
+	return isTable || termwrap.Width(w) > 0
 }
 
 // supportsColor reports whether w writes to a terminal, and the environment allows color. See
 // https://no-color.org.
 func supportsColor(w io.Writer) bool {
-	if _, ok := w.(*colorTable); ok {
-		return true
-	}
 	term := os.Getenv("TERM")
 	return os.Getenv("NO_COLOR") == "" && term != "" && term != "dumb" && IsTerminal(w)
 }
@@ -62,29 +54,30 @@ func Paint(w io.Writer, color Color, text string) termsafe.Text {
 }
 
 // PrintJSONOrTable is like [termsafe.PrintJSONOrTable], but the table may contain text from [Paint].
+// On a terminal, it also wraps long lines.
 func PrintJSONOrTable[T any](w io.Writer, asJSON bool, value T, writeTable func(io.Writer, T)) error {
-	if asJSON || !supportsColor(w) {
+	if asJSON || !IsTerminal(w) {
 		return termsafe.PrintJSONOrTable(w, asJSON, value, writeTable)
 	}
-	var table colorTable
+	var table terminalTable
 	writeTable(&table, value)
 	text, err := table.aligned()
 	if err != nil {
 		return err
 	}
-	_, err = io.WriteString(w, text)
+	_, err = io.WriteString(w, termwrap.Text(text, termwrap.Width(w)))
 	return err
 }
 
-// A colorTable collects tab-separated columns that may contain color.
-type colorTable struct{ bytes.Buffer }
+// A terminalTable collects tab-separated columns that may contain color.
+type terminalTable struct{ bytes.Buffer }
 
 // aligned returns the table with its columns aligned.
 //
 // tabwriter would count the bytes of an SGR sequence as visible. So aligned formats the text without
 // the sequences, and then puts them back. Formatting changes only white space, so each sequence
 // belongs after the same number of other bytes as before.
-func (t *colorTable) aligned() (string, error) {
+func (t *terminalTable) aligned() (string, error) {
 	texts := strings.Split(t.String(), sgrPrefix)
 	sequences := make([]string, len(texts)) // the sequence before each text
 	for i := 1; i < len(texts); i++ {

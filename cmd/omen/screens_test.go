@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/testutil/golden"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/termtest"
+	"funlab.casa/omen/internal/util/termcolor"
+)
+
+func sampleHost(name, certificate string, state observed.State, now time.Time) *snapshot.Host {
+	return &snapshot.Host{
+		Host: openbao.Host{
+			Name: name, State: "active", AKName: "00", LastSeen: now.Add(-7 * time.Second), Enrolled: now.Add(-48 * time.Hour), EnrolmentMethod: "allow-list",
+			TPMIDs: []attest.TPMID{attest.TPMID("sha256-" + strings.Repeat("ab", 32))}, Roles: []string{"omen"},
+		},
+		Certificates: []*snapshot.Certificate{{
+			Name: certificate, Names: []string{name + ".example.test"}, Usages: []string{"server"}, Serial: strings.Repeat("4f:", 19) + "4f",
+			NotAfter: now.Add(23*time.Hour + time.Minute), State: report.Served, Observed: state,
+		}},
+	}
+}
+
+func violationFindings() []*health.Finding {
+	return []*health.Finding{
+		{Level: health.Problem, Step: health.StepLogin, Host: "node1", Message: "The host is quarantined.", Hint: fleet.RepairViolationHint + "To let it log in again, enable it.", Command: "omen enable node1"},
+		{
+			Level: health.Problem, Step: health.StepKeylime, Host: "node1", Message: "Keylime state failing: the host fails attestation: ima.validation.ima-ng.not_in_allowlist.",
+			Hint:    fleet.RepairViolationHint + "Then enable the host (omen enable node1). On the tenant's host, this command lists every file that the policy lacks.",
+			Command: "omen runtime-policy check base node1",
+		},
+	}
+}
+
+// TestGoldenScreens records the main screens as a terminal of 80 columns shows them.
+func TestGoldenScreens(t *testing.T) {
+	now := time.Date(2026, 12, 27, 12, 0, 0, 0, time.UTC)
+	healthy := sampleHost("web3", "nginx", observed.InUse, now)
+	failed := sampleHost("web4", "nginx", observed.Failed, now)
+	failed.LastRefusal = &openbao.Refusal{At: now.Add(-time.Minute), Rule: "clone"}
+	attested := sampleHost("node2", "agent", observed.InUse, now)
+	attested.Keylime = &fleet.Attestation{State: keylimestate.Attested, Checks: keylimestate.ChecksIdentity}
+	violator := sampleHost("node1", "agent", observed.InUse, now)
+	violator.State = "quarantined"
+	violator.Keylime = &fleet.Attestation{State: keylimestate.Failing, UUID: strings.Repeat("cd", 32)}
+	applied := &rollout.Result{Host: "bao", TPM: healthy.TPMIDs[0], Served: []remote.InstalledCertificate{
+		{Certificate: "verifier", CommonName: "bao.example.test", NotAfter: now, Observed: observed.InUse, StartedUnit: "keylime_verifier.service"},
+		{Certificate: "verifier-client", CommonName: "bao.example.test", NotAfter: now},
+	}}
+	for name, show := range map[string]func(io.Writer){
+		"hosts":        func(w io.Writer) { printHostSummaries(w, []*snapshot.Host{violator, attested, healthy, failed}, now) },
+		"host-healthy": func(w io.Writer) { printHost(w, hostOutput{HostDetail: &snapshot.HostDetail{Host: *healthy}}, now) },
+		"host-failing": func(w io.Writer) {
+			printHost(w, hostOutput{&snapshot.HostDetail{Host: *violator}, violationFindings()}, now)
+		},
+		"status": func(w io.Writer) { printStatus(w, &health.Report{Hosts: 2, Healthy: 1, Findings: violationFindings()}) },
+		"apply":  func(w io.Writer) { printHostResult(w, applied) },
+	} {
+		screen := termtest.Capture(t, "dumb", "", func(w io.Writer) {
+			must.OK(t, termcolor.PrintJSONOrTable(w, false, name, func(w io.Writer, _ string) { show(w) }))
+		})
+		golden.Check(t, "screen-"+name+".golden", screen, *update)
+		for line := range strings.SplitSeq(screen, "\n") {
+			if utf8.RuneCountInString(strings.TrimRight(line, " ")) > 80 {
+				t.Errorf("%s: %q is too wide", name, line)
+			}
+		}
+		if count := strings.Count(screen, "omen enable"); name == "host-failing" && count != 1 {
+			t.Errorf("omen host advises omen enable %d times", count)
+		}
+	}
+}
