@@ -17,6 +17,8 @@ import (
 const (
 	// policyName is the name of the runtime policy. It must match the attest key in fleetFile.
 	policyName = "base"
+	// allowedProgram is the only program that the policy allows.
+	allowedProgram = "/usr/sbin/sshd"
 	// attestationTimeout bounds each wait for the verifier or for omen-agent's polls.
 	attestationTimeout = time.Minute
 )
@@ -33,22 +35,16 @@ func RebootAuthHost(ctx context.Context, env *Env) (string, error) {
 	return "the PCRs have their approved values again, and the Keylime agent is running", err
 }
 
-// StorePolicy stores a runtime policy that allows the programs that have run on host auth since it
-// booted.
+// StorePolicy creates a runtime policy that allows the programs of host auth.
 func StorePolicy(ctx context.Context, env *Env) (string, error) {
-	if err := env.agent.Measure("/usr/sbin/sshd"); err != nil {
+	if err := env.agent.Measure(allowedProgram); err != nil {
 		return "", err
 	}
-	policy, err := env.agent.RuntimePolicy()
-	if err != nil {
+	if err := env.operator.WriteFile("programs.sha256", env.agent.Checksums()); err != nil {
 		return "", err
 	}
-	if err := env.operator.WriteFile("policy.json", string(policy)); err != nil {
-		return "", err
-	}
-	const command = "keylime_tenant -c addruntimepolicy --runtime-policy-name " + policyName + " --runtime-policy policy.json"
-	_, err = env.runAsOperator(ctx, 0, command)
-	return "spire# " + command + "\nthe policy allows what auth has run so far: /usr/sbin/sshd", err
+	output, err := env.runAsOperator(ctx, 0, "omen runtime-policy create "+policyName+" programs.sha256")
+	return "the list has the checksum of auth's only program, " + allowedProgram + "\n" + output, err
 }
 
 // WaitForAttestation starts "omen-agent run" on host spire, and waits until Keylime attests host

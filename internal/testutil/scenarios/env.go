@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 // An Env holds the test network and the state that the steps of a scenario share.
@@ -60,7 +61,8 @@ func (env *Env) RunSteps(ctx context.Context, out io.Writer, steps []Step) error
 		if err != nil {
 			return fmt.Errorf("step %d, %s: %w", i+1, step.Name, err)
 		}
-		fmt.Fprintf(out, "    %s  (%.1f s)\n", strings.ReplaceAll(summary, "\n", "\n    "), time.Since(stepStart).Seconds())
+		text := fmt.Sprintf("    %s  (%.1f s)\n", strings.ReplaceAll(summary, "\n", "\n    "), time.Since(stepStart).Seconds())
+		fmt.Fprint(termwrap.NewWriter(out, termwrap.Width(out)), text)
 	}
 	fmt.Fprintf(out, "\n%d steps in %.0f s\n", len(steps), time.Since(start).Seconds())
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // fleetFile is the demo's fleet.toml. The table for host auth comes last, so that a step can append
@@ -20,11 +21,11 @@ import (
 const fleetFile = `server = "https://spire.funlab.casa:8200"
 
 [host.spire]
-address    = "10.10.2.62"
-verifier   = ["verifier.keylime.funlab.casa"]
-registrar  = ["registrar.keylime.funlab.casa"]
-tenant     = ["tenant.keylime.funlab.casa"]
-quarantine = true
+address         = "10.10.2.62"
+verifier        = ["verifier.keylime.funlab.casa"]
+registrar       = ["registrar.keylime.funlab.casa"]
+tenant          = ["tenant.keylime.funlab.casa"]
+auto_quarantine = true
 
 [host.auth]
 address       = "10.10.2.70"
@@ -32,6 +33,8 @@ agent         = ["agent.keylime.funlab.casa"]
 agent_version = "0.2.9"
 attest        = "base"
 `
+
+const bootSetting = "boot          = \"enforce\"\n"
 
 // FleetSteps returns the steps of the demo. They start with two hosts on which Keylime is only
 // installed, and end with working attestation. The operator uses only omen and one fleet.toml.
@@ -55,10 +58,16 @@ func FleetSteps() []Step {
 		{"Omen adds auth to the verifier, and Keylime attests it", WaitForAttestation},
 		{"Both hosts renew their certificates", RenewAgain},
 		{"auth is still attested", CheckStillAttested},
+		{"The operator gives auth a secret, for as long as it is attested", RequireAttestation},
+		{"A user breaks attestation without proof, and auth loses its secret", StopAttestation},
+		{"auth is rebooted and attested again, and gets its secret back", ResumeAttestation},
 		{"auth runs a program that the policy does not allow", ViolatePolicy},
 		{"Omen quarantines auth", WaitForQuarantine},
 	}
 }
+
+// terminalWidth leaves room for the indentation of the demo's steps in 80 columns.
+const terminalWidth = 76
 
 // exitDrift is the exit code of "omen plan" when it finds drift. exitPending is the exit code of
 // "omen-agent join --no-wait" while approval is pending.
@@ -131,9 +140,10 @@ func InstallStockKeylime(ctx context.Context, env *Env) (summary string, err err
 }
 
 // runAsOperator runs a shell command as the operator, and returns a transcript with the prompt, the
-// command and its stdout. An exit code other than wantCode is an error.
+// command and what a terminal shows of its stdout. An exit code other than wantCode is an error.
 func (env *Env) runAsOperator(ctx context.Context, wantCode int, command string) (string, error) {
-	result, err := env.operator.Run(ctx, command)
+	inTerminal := fmt.Sprintf("stty cols %d -onlcr; { %s; } 2>&3 3>&-", terminalWidth, command)
+	result, err := env.operator.Run(ctx, "TERM=dumb "+termsafe.Command("script", "-qec", inTerminal, "/dev/null")+" 3>&2")
 	if err == nil && result.Code != wantCode {
 		err = result.ExitCodeError(env.Spire, wantCode)
 	}
@@ -142,7 +152,7 @@ func (env *Env) runAsOperator(ctx context.Context, wantCode int, command string)
 
 // InitFleet runs "omen init", and loads the CAs that it created.
 func InitFleet(ctx context.Context, env *Env) (string, error) {
-	output, err := env.runAsOperator(ctx, 0, "omen init --yes --virtual-roots "+testnet.VendorFile)
+	output, err := env.runAsOperator(ctx, 0, "omen init --yes --domain funlab.casa --keylime --virtual-roots "+testnet.VendorFile)
 	if err != nil {
 		return "", err
 	}
@@ -213,7 +223,7 @@ func CheckUnapprovedHostRejected(ctx context.Context, env *Env) (string, error) 
 // EnforceBoot sets boot = "enforce" for host auth. From then on, the host can log in only with the
 // boot measurements that it has already reported.
 func EnforceBoot(ctx context.Context, env *Env) (string, error) {
-	if err := env.operator.WriteFile("fleet.toml", fleetFile+"boot          = \"enforce\"\n"); err != nil {
+	if err := env.operator.WriteFile("fleet.toml", fleetFile+bootSetting); err != nil {
 		return "", err
 	}
 	file, err := env.runAsOperator(ctx, 0, "tail -n 6 fleet.toml")

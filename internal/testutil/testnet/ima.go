@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"strings"
 
 	"github.com/google/go-tpm/tpm2"
 	"golang.org/x/sys/unix"
@@ -55,6 +56,17 @@ func (a *KeylimeAgent) appendIMA(line string) error {
 	defer func() { _ = list.Close() }()
 	_, err = list.WriteString(line)
 	return err
+}
+
+// Checksums returns the files that were measured since the last boot, in the format of sha256sum.
+func (a *KeylimeAgent) Checksums() string {
+	var list strings.Builder
+	for path, digests := range a.digests {
+		if strings.HasPrefix(path, "/") {
+			fmt.Fprintf(&list, "%s  %s\n", digests[0], path)
+		}
+	}
+	return list.String()
 }
 
 // RuntimePolicy returns a Keylime runtime policy, in JSON, that allows exactly the files measured

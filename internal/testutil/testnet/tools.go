@@ -146,7 +146,7 @@ func (h *Host) installPrograms(ctx context.Context, tools Tools) error {
 		return err
 	}
 	links := map[string]string{"bao": bao}
-	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant"} {
+	for _, name := range []string{"keylime_verifier", "keylime_registrar", "keylime_tenant", "keylime-policy"} {
 		links[name] = filepath.Join(tools.Venv, "bin", name)
 	}
 	for name, source := range links {
