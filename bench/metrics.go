@@ -163,7 +163,7 @@ var defaultSections = []section{
 			"Retryable errors count only as time. The run fails if a host is refused permanently, or gets no certificate.\n\n" +
 			"Each host has a TPM in memory and its own instance of omen-agent's client, and was enrolled beforehand. Unlike real hosts, they share one PKI role and one policy. " +
 			"One process simulates all hosts, and opens 256 connections at a time. Raft's timeouts are twice the default. " +
-			"The small and the large herd each run once, and a single host's random retry delay can decide the total. Without `plugin/backlog.go`, one run of the large herd on the same machine took twice as long, and a tenth of the hosts got an error.\n\n" +
+			"The small and the large herd each run once, and a single host's random retry delay can decide the total.\n\n" +
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot, certificate and report is a raft write, and on the key type of the listener's certificate (P-256 here). " +
 			"A real TPM adds its own time to each host, but not to the queue.",

@@ -103,7 +103,7 @@ func (b *bench) renderMarkdown(ctx context.Context) string {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
 	if len(b.reusedGroups) > 0 {
-		fmt.Fprintf(&out, "\nThese groups are from an earlier run: %s.\n", strings.Join(b.reusedGroups, ", "))
+		fmt.Fprintf(&out, "\nThese groups were measured separately: %s.\n", strings.Join(b.reusedGroups, ", "))
 	}
 	b.writeSizingTable(&out)
 	for _, s := range sections {

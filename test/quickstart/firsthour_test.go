@@ -110,7 +110,7 @@ func addLocalHost(bao *debianHost, roots string) {
 	bao.t.Helper()
 	bao.mustRun("printf '\\n[host.bao]\\nnginx = \"bao.example.test\"\\n' >>fleet.toml")
 	output := bao.mustRun("omen apply --yes --package omen-agent_*.deb")
-	wantLines(bao.t, "bao  sha256-fb29aaf4…  bao.example.test in use, expires 2026-12-19 15:17:00 UTC", output)
+	wantLines(bao.t, "bao  bao.example.test in use, expires 2026-12-19 15:17:00 UTC", output)
 	wantServed(bao.t, roots, "bao", "bao.example.test")
 	wantLines(bao.t, planIsEmpty, bao.mustRun("omen plan"))
 }

@@ -69,20 +69,20 @@ func (f *operatedFleet) checkStaffAccessPage(t *testing.T) {
 }
 
 func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
-	f.bao.mustRun("mkdir -p /etc/cron.d") // the page requires cron
 	f.runHowTo(t, "docs/outages.md#back-up-openbao-every-night", nil)
 	f.bao.runAndMatch("2", "BAO_TOKEN_PATH=/etc/omen/backup.token bao policy list", "permission denied")
+	f.bao.runAndMatch("0", "systemctl list-timers --no-pager omen-backup.timer", "02:30:00")
 
-	// The job must work without the administrator's environment, and delete only old snapshots.
-	const cronJob = `env -i PATH=/usr/bin:/bin sh -c "$(sed -n 's/.* root //p' /etc/cron.d/openbao-backup)"`
-	f.bao.mustRun("cd /var/backups/openbao && rm ./* && touch -d '15 days ago' openbao-old.snap && touch -d '13 days ago' openbao-recent.snap")
-	if output := f.bao.mustRun(cronJob); output != "" {
-		t.Errorf("the job printed:\n%s", output)
-	}
-	f.bao.mustRun("cd /var/backups/openbao && test ! -e openbao-old.snap && test -e openbao-recent.snap")
+	// The job must delete only old snapshots, and only after it has copied the new snapshot.
+	const dir = "/var/lib/omen-backup"
+	f.bao.mustRun("cd " + dir + " && rm ./* && touch -d '15 days ago' openbao-old.snap && touch -d '13 days ago' openbao-recent.snap")
+	f.bao.mustRun("echo OMEN_BACKUP_COPY=/bin/false >>/etc/omen/backup.env && ! systemctl start omen-backup.service && test -e " + dir + "/openbao-old.snap")
+	f.bao.WriteFile("/usr/local/bin/copy-snapshot", "#!/bin/sh\ncp \"$1\" /var/tmp/copy.snap\n")
+	f.bao.mustRun("chmod 0755 /usr/local/bin/copy-snapshot && echo OMEN_BACKUP_COPY=/usr/local/bin/copy-snapshot >>/etc/omen/backup.env")
+	f.bao.mustRun("systemctl start omen-backup.service && cd " + dir + " && test ! -e openbao-old.snap && test -e openbao-recent.snap")
 
-	f.bao.mustRun("bao policy delete bao-backup && bao operator raft snapshot restore /var/backups/openbao/openbao-2*.snap")
-	f.bao.waitForMessage("bao policy read bao-backup", "sys/storage/raft/snapshot")
+	f.bao.mustRun("bao policy delete omen-backup && bao operator raft snapshot restore /var/tmp/copy.snap")
+	f.bao.waitForMessage("bao policy read omen-backup", "sys/storage/raft/snapshot")
 	f.bao.waitForMessage("omen status", "2 of 2 hosts are healthy")
 }
 
@@ -97,6 +97,10 @@ func (f *operatedFleet) checkAuditLogPage(t *testing.T) {
 }
 
 func (f *operatedFleet) checkRenewIntermediatePage(t *testing.T) {
+	f.runHowTo(t, "docs/cas.md#publish-a-certificate-revocation-list-crl", nil)
+	f.runHowTo(t, "docs/cas.md#issue-a-certificate-for-a-printer-or-a-switch", nil)
+	f.bao.mustRun("openssl rsa -in printer1.pem -noout && omen audit")
+
 	root := f.bao.mustRun("omen ca --pem")
 	f.runHowTo(t, "docs/cas.md#renew-the-intermediate-ca-and-keep-the-root", nil)
 

@@ -73,6 +73,9 @@ exit $1`
 func (h *debianHost) startPageCommand(stateFile, command string, inputs *inputQueue) *pageCommand {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), pageCommandTimeout)
+	if command == "omen hosts" { // its table in a terminal has other columns
+		command = "TERM=dumb omen hosts >/dev/tty"
+	}
 	script := fmt.Sprintf(pageShellScript, stateFile, command)
 	c := &pageCommand{host: h, cancel: cancel, inputs: inputs}
 	c.cmd = h.Command(ctx, "bash", "-c", "SHELL=/bin/bash exec script -qe -E never -c "+termsafe.Quote(script)+" /dev/null 3>&1")

@@ -46,7 +46,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 
 	h.WriteFile("/root/fleet.toml", programsFleet)
 	output := h.mustRun("omen apply --yes")
-	wantLines(t, `bao  sha256-fb29aaf4…  mosquitto  hint from the host: add these lines in a new file /etc/mosquitto/conf.d/omen.conf, then run "systemctl restart mosquitto.service":`, output)
+	wantLines(t, `bao  mosquitto  hint from the host: add these lines in a new file /etc/mosquitto/conf.d/omen.conf, then run "systemctl restart mosquitto.service":`, output)
 	if !strings.Contains(output, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
 		t.Errorf("omen apply does not print the line to add:\n%s", output)
 	}
@@ -77,7 +77,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 		"       shop: add shop.example.test\n"+
 		"       spire-client: add bao.example.test", h.mustRun("omen plan; [ $? = 10 ]"))
 	output = h.mustRun("omen apply --yes")
-	wantLines(t, "bao  sha256-fb29aaf4…  shop          shop.example.test in use, expires 2026-12-19 15:17:04 UTC\n"+
-		"bao  sha256-fb29aaf4…  spire-client  hint from the host: add these lines to SPIRE's agent.conf, then restart the SPIRE agent:", output)
+	wantLines(t, "bao  shop          shop.example.test in use, expires 2026-12-19 15:17:04 UTC\n"+
+		"bao  spire-client  hint from the host: add these lines to SPIRE's agent.conf, then restart the SPIRE agent:", output)
 	wantLines(t, "nothing to do: OpenBao matches the fleet file", h.mustRun("omen plan"))
 }
