@@ -81,7 +81,7 @@ func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
 	e.setManufacturer("AMD\x00")
 
 	e.runAsOperator(10, "omen plan", "offers to download it from "+ekservice.AMDHost)
-	declinedOutput := e.runAsOperator(1, `printf 'y\nn\n' | script -qec 'omen apply' /dev/null`, "Download?", "was not confirmed")
+	declinedOutput := e.runAsOperator(1, `printf 'y\nn\n' | script -qec 'stty cols 500; omen apply' /dev/null`, "Download?", "was not confirmed")
 	address := e.find(`https://ftpm.amd.com/pki/aia/[0-9A-F]{32}`, declinedOutput)
 	if n := service.requests.Load(); n > 0 {
 		t.Fatalf("%d requests without the operator's consent", n)
@@ -104,7 +104,7 @@ func TestApplyDownloadsEKCertificateFromAMD(t *testing.T) {
 	e.wantNotEnrolled()
 
 	service.response.Store(&ownCertificate)
-	e.runAsOperator(0, `printf 'y\ny\n' | script -qec 'omen apply' /dev/null`, "will download it from "+address)
+	e.runAsOperator(0, `printf 'y\ny\n' | script -qec 'stty cols 500; omen apply' /dev/null`, "will download it from "+address)
 	if got := service.lastURL.Load(); got != address {
 		t.Errorf("requested %s, but the plan named %s", got, address)
 	}

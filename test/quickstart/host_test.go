@@ -130,7 +130,7 @@ func (h *debianHost) mustRun(command string) string {
 // with y.
 func (h *debianHost) runWithConfirmation(command string) string {
 	h.t.Helper()
-	output := h.mustRun("echo y | script -qec " + termsafe.Quote(command) + " /dev/null")
+	output := h.mustRun("echo y | script -qec " + termsafe.Quote("stty cols 500; "+command) + " /dev/null")
 	// The y was sent before the prompt appeared, so insert it where a user would see it.
 	return strings.NewReplacer("\r", "", "[y/N] ", "[y/N] y\n").Replace(output)
 }

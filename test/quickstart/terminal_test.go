@@ -15,7 +15,7 @@ import (
 )
 
 // terminal is one interactive root shell on a pseudo-terminal. Variables and history persist between
-// commands, as they do for a reader of a guide.
+// commands, as they do for a reader of a guide. It is so wide that no line of a sample is wrapped.
 type terminal struct {
 	host    *debianHost
 	input   io.Writer
@@ -31,7 +31,7 @@ func (h *debianHost) openTerminal() *terminal {
 	session, output, err := os.Pipe()
 	must.OK(h.t, err)
 	h.t.Cleanup(func() { _ = session.Close() })
-	shell := h.Command(h.t.Context(), "script", "-qec", `cd; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
+	shell := h.Command(h.t.Context(), "script", "-qec", `cd; stty cols 500; TERM=dumb PS1='[status $?]# ' exec bash --norc -i`, "/dev/null")
 	shell.Stdout = output
 	shell.Stderr = output
 	keyboard, err := shell.StdinPipe()

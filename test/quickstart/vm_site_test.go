@@ -86,7 +86,7 @@ func (s *site) wantAttested() {
 	s.waitForAttestations(s.uuid)
 	s.waitForKeylimeState(s.node(), "attested")
 	s.wantNoViolation()
-	s.runAndMatch("0", "omen host node1", `^node1 +active`, `policy "base"`)
+	s.runAndMatch("0", "omen host node1", `^state +active`, `policy "base"`)
 }
 
 // loggedViolations returns the verifier's log lines about files that the policy does not allow.
