@@ -83,7 +83,7 @@ func newFleetWithExternalRoot(t *testing.T, options string) *fleettest.Fleet {
 
 func TestRotationWithExternalRootKey(t *testing.T) {
 	f := newFleetWithExternalRoot(t, "")
-	if got := runOmenLogged(t, "ca"); strings.Contains(got.stdout, "phones") {
+	if got := runOmenLogged(t, "ca --json"); strings.Contains(got.stdout, "/pki_root/ca") {
 		t.Error("omen ca offers a download of a root that OpenBao does not have")
 	}
 	restoreToken := useOperatorToken(t, f)

@@ -73,7 +73,7 @@ func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
 	reportRoots(f, "web", rootFingerprints(t), []string{sum})
 	runOmenLogged(t, "ca").expect(0, `Omen Root CA +expires 20\d\d-\d\d-\d\d \S+ UTC  limited to example.test, other.test, localhost; IP addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
 		"Omen Intermediate CA .* issues certificates for hosts", "omen ca --pem", "  in the system trust store on web\n", "private key: pki_root\n", "Java and Erlang ignore", `unknown on db \(not reported\)\n`)
-	runOmenLogged(t, "ca", "--json").expect(0, "/v1/"+f.Namespace+`/pki_root/ca"`)
+	runOmenLogged(t, "ca --json").expect(0, "/v1/"+f.Namespace+`/pki_root/ca"`)
 	reportRoots(f, "db", []string{sum, foreign}, nil)
 	runOmenLogged(t, "ca").expect(10, `not in the system trust store on db\. To add it, set trust = true`, "db trusts an UNKNOWN root "+foreign)
 
