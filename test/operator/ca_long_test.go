@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -51,8 +52,10 @@ func TestNextRootCannotWidenNameConstraints(t *testing.T) {
 	wantRotationComplete(t, f, 3)
 
 	runOmen(t, "", "ca").runHint("omen ca --pem", "omen-root.crt", t.TempDir()+"/omen-root.crt").expect(0)
-	address := strings.Fields(strings.SplitAfter(runOmenLogged(t, "ca").stdout, "browsers:")[1])[0]
-	runShell(t, "curl -sf --cacert $BAO_CACERT "+address+" | sha256sum").expect(0, rootFingerprints(t)[0])
+	var status setup.CAStatus
+	runOmen(t, "", "ca", "--output", "json").decodeJSON(&status)
+	root := status.CAs[0]
+	runShell(t, "curl -sf --cacert $BAO_CACERT "+root.URL+" | sha256sum").expect(0, root.SHA256)
 }
 
 const externalRootScript = `set -e

@@ -334,7 +334,7 @@ func checkTPMConflictHints(bao, web4 *debianHost) {
 	// The next hints appear only while db has never logged in, and the daemon could log in by itself.
 	web4.mustRun("systemctl stop omen-agent")
 	bao.mustRun("bao write auth/tpm/host/db roles=omen tpm_ids=sha256-" + strings.Repeat("2a", 32))
-	neverLoggedIn := bao.waitForMessage("omen host db", "never logged in")
+	neverLoggedIn := bao.waitForMessage("omen host db", "has not logged in since it was enrolled")
 	bao.mustRun(bao.waitForMessage("omen apply --yes db", "is enrolled with a different one").findCommand("omen replace-tpm") + " --yes")
 	bao.mustRun("omen apply --yes --no-ssh")
 	noVerdict := bao.waitForMessage("omen baseline promote --yes db --baseline all", "has not checked the boot state of db yet")
