@@ -15,8 +15,8 @@ const (
 	// is the result of [Record.WhyUnattested].
 	RestrictionMetadata = "unattested"
 
-	// The clock stops while more than MaxUnattestedHosts hosts, and more than half of all hosts, are
-	// unattested.
+	// MaxUnattestedHosts is the threshold of an outage. The clock stops while more hosts than this
+	// number, and more than half of all hosts, are unattested.
 	MaxUnattestedHosts = 3
 )
 

@@ -61,8 +61,8 @@ func (env *Env) RunSteps(ctx context.Context, out io.Writer, steps []Step) error
 		if err != nil {
 			return fmt.Errorf("step %d, %s: %w", i+1, step.Name, err)
 		}
-		text := fmt.Sprintf("    %s  (%.1f s)\n", strings.ReplaceAll(summary, "\n", "\n    "), time.Since(stepStart).Seconds())
-		fmt.Fprint(termwrap.NewWriter(out, termwrap.Width(out)), text)
+		wrapped := termwrap.NewWriter(out, termwrap.Width(out))
+		fmt.Fprintf(wrapped, "    %s  (%.1f s)\n", strings.ReplaceAll(summary, "\n", "\n    "), time.Since(stepStart).Seconds())
 	}
 	fmt.Fprintf(out, "\n%d steps in %.0f s\n", len(steps), time.Since(start).Seconds())
 	return nil

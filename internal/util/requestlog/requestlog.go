@@ -31,6 +31,8 @@ func Send(request *http.Request, send func(*http.Request) (*http.Response, error
 	if err == nil {
 		result = slog.Int("status", response.StatusCode)
 	}
-	log.Debug("request", "method", request.Method, "host", request.URL.Host, "path", request.URL.Path, result, "took", time.Since(start).Round(time.Millisecond))
+	log.LogAttrs(ctx, slog.LevelDebug, "request",
+		slog.String("method", request.Method), slog.String("host", request.URL.Host), slog.String("path", request.URL.Path),
+		result, slog.Duration("took", time.Since(start).Round(time.Millisecond)))
 	return response, err
 }
