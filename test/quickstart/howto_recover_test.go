@@ -108,7 +108,8 @@ func (h *debianHost) rebootWithTPM(number int) {
 
 func (f *operatedFleet) checkManageHostsPage(t *testing.T) {
 	runtime.LockOSThread() // the rebooted containers are killed when this thread exits
-	f.runHowTo(t, "docs/certificates.md#change-the-names", nil)
+	// The replacement of the compromised root has moved the fleet to another mount.
+	f.run(t, page{path: "docs/certificates.md#change-the-names", values: map[string]string{"pki_int": "pki_new_int"}})
 	f.runHowTo(t, "docs/manage-hosts.md#revoke-repair-or-remove-a-host", map[string]func(*pageRun){
 		"newMotherboard": func(*pageRun) { f.web3.rebootWithTPM(hostNumbers["web7"]) },
 		"reinstall": func(*pageRun) {
