@@ -130,6 +130,9 @@ func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
 		h.mustRun("chmod 0755 /usr/bin/mail && mkdir -p /var/lib/prometheus/node-exporter")
 	}
 
+	// The page names OpenBao's CA at the path that the setup guide uses.
+	f.bao.mustRun(`install -D -m 0644 "$BAO_CACERT" /opt/openbao/tls/tls.crt`)
+
 	f.runHowTo(t, "docs/monitoring.md#set-up-monitoring-and-alerts", nil)
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
