@@ -100,7 +100,7 @@ func TestJoinWithCustomProfile(t *testing.T) {
 	code := h.unenrol()
 
 	h.wantExit(2, joinCommand, "unknown profile shop", "hint: create a profile for it in "+file, "nothing was changed on this host")
-	h.MustRun("sh", "-ec", `omen-agent profiles nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^directory/d' $0`, file)
+	h.MustRun("sh", "-ec", `omen-agent profiles nginx > $0; sed -i 's/"nginx.service"/"shop.service"/; s/:443"/:8443"/; /^folder/d' $0`, file)
 	unitPosition := file + ":" + h.Output("sed", "-n", "/^unit/=", file)
 	h.wantExit(2, joinCommand, unitPosition+noUnit, hint, "nothing was changed on this host")
 	h.wantExit(2, append(programsCommand, "shop"), unitPosition+noUnit, hint)

@@ -64,7 +64,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 	wantNoRole("the host has no such profile")
 
 	h.mustRun("omen-agent profiles nginx > /etc/omen-agent/profiles/shop.toml")
-	h.mustRun(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^directory/d' /etc/omen-agent/profiles/shop.toml`)
+	h.mustRun(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/profiles/shop.toml`)
 	command := strings.TrimSpace(h.mustRun("sed -n '/^unit/=' /etc/omen-agent/profiles/shop.toml"))
 	wantLines(t, "bao: this machine: /etc/omen-agent/profiles/shop.toml:"+command+": unit shop.service does not exist\n"+
 		`  hint: this machine says: install the program, or name another unit. To list the units, run "systemctl list-unit-files --type=service"`,

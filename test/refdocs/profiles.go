@@ -50,7 +50,7 @@ func profiles() ([]profile, error) {
 }
 
 func describeProfile(name string, file *config.Program) profile {
-	directories := file.Files.Directory
+	directories := file.Files.Folder
 	if len(directories) == 0 {
 		directories = []string{config.DefaultProfileDir}
 	}
@@ -58,7 +58,7 @@ func describeProfile(name string, file *config.Program) profile {
 	combined := withName(file.Files.Combined)
 	placeholders := strings.NewReplacer(
 		"{name}", name, "{combined}", combined, "{agent}", "omen-agent",
-		"{directory}", withName(firstUnconditional(directories)), "{unit}", firstUnconditional(file.Service.Unit),
+		"{folder}", withName(firstUnconditional(directories)), "{unit}", firstUnconditional(file.Service.Unit),
 	)
 	certificate, _ := program.CertificateByProfile(name)
 	p := profile{

@@ -148,6 +148,6 @@ func removalHint(host, profile string) string {
 	if lines == "" {
 		return "remove the certificate from the service's own configuration. Then " + finalStep
 	}
-	lines = strings.NewReplacer("{directory}", "…", "{name}", profile, "{combined}", profile+".pem").Replace(lines)
+	lines = strings.NewReplacer("{directory}", "…", "{folder}", "…", "{name}", profile, "{combined}", profile+".pem").Replace(lines)
 	return "first, remove these lines from the service's own configuration:\n" + lines + "\nThen " + finalStep
 }
