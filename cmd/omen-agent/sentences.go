@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// sentenceHandler is a slog.Handler that prints messages for a person at a terminal. It omits times, and
+// sentenceHandler is a slog.Handler that prints messages for an operator at a terminal. It omits times, and
 // the attributes of routine messages except for their subjects.
 type sentenceHandler struct {
 	out   io.Writer

@@ -7,7 +7,7 @@ import (
 )
 
 // explainUnsetAddress replaces the error of a connection to OpenBao's default address. It only prints the
-// fleet file's server, because whoever can edit a file must not decide where the operator's token goes.
+// fleet file's server, because the file's author must not decide where the operator's token goes.
 func (s *session) explainUnsetAddress(err error) error {
 	if s.connectedFile == "" || !openbao.FailedAtDefaultAddress(err) {
 		return err

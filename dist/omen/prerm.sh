@@ -11,5 +11,6 @@ if [ "$1" = remove ] && [ -e /etc/omen/status.env ] && [ -d /run/systemd/system 
 	deb-systemd-invoke stop omen-status.timer >/dev/null || true
 fi
 if [ "$1" = remove ] && [ -e /etc/omen/backup.env ] && [ -d /run/systemd/system ]; then
+	# A timer that cannot be stopped must not prevent the removal.
 	deb-systemd-invoke stop omen-backup.timer >/dev/null || true
 fi

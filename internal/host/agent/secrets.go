@@ -129,7 +129,7 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 	if err := checkRestriction(r.session); err != nil {
 		a.secrets().RevokeAll(err.Error())
 		r.secretsErr = step.Wrap(StepLogin, "", err)
-		return nil //nolint:nilerr // see above
+		return nil //nolint:nilerr // the renewal of Keylime's certificate must continue
 	}
 	result := a.secrets().Sync(ctx, secrets.Login{
 		Client:   a.bao,

@@ -37,7 +37,7 @@ type Attestation struct {
 	Waiting bool `json:"waiting,omitempty"`
 }
 
-// firstVerdictDue is how long after a host's enrolment Keylime's first verdict may take. It allows for the
+// firstVerdictDue is the time from a host's enrolment until Keylime's first verdict is late. It allows for the
 // join, and for the tenant's host joining at the same time.
 const firstVerdictDue = 10 * time.Minute
 

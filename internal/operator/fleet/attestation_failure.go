@@ -9,7 +9,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// RepairViolationHint says what to do about a violation before it is cleared. A reboot is needed only
+// RepairViolationHint is the advice to follow before clearing a violation. A reboot is needed only
 // to remove a forbidden program from the IMA log.
 const RepairViolationHint = "If the policy lacks something legitimate, correct the policy, which needs no reboot. Otherwise repair the host and reboot it. "
 

@@ -95,7 +95,7 @@ func (c *comparison) planNewRequirement(d *HostDiff, h *Host, stored *keylimesta
 	d.withdraw(write(name), "attestation is required")
 }
 
-// warnIfUnattested says what a new limit means for a host that is unattested at the moment.
+// warnIfUnattested reports the effect of a new limit on a host that is unattested at the moment.
 func (c *comparison) warnIfUnattested(h *Host, name string, stored *keylimestate.RequirementStatus) {
 	record := c.observed.Keylime.Record(name)
 	cause := record.WhyUnattested()

@@ -35,7 +35,7 @@ func (n CoveredName) String() string {
 	return fmt.Sprintf("%s, which belongs to host %s", n.Name, n.Host)
 }
 
-// Hint says how to resolve the conflict.
+// Hint returns the remedy for the conflict.
 func (n CoveredName) Hint() string {
 	const narrow = "replace the wildcard with exact names, or with a wildcard for another domain"
 	if n.Critical {

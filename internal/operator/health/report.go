@@ -50,7 +50,7 @@ type Finding struct {
 	alarm     string // kind of the host's alarm that the finding reports
 }
 
-// Label returns the finding's level in words.
+// Label returns the finding's level as text output shows it.
 func (f *Finding) Label() string {
 	if f.isWaiting {
 		return "waiting"

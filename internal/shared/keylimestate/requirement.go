@@ -35,7 +35,7 @@ type Requirement struct {
 // Duration returns the limit.
 func (r Requirement) Duration() time.Duration { return time.Duration(r.Limit) * time.Second }
 
-// RequirementStatus says whether a host meets its [Requirement].
+// RequirementStatus is a host's [Requirement], together with its current lapse and restriction.
 type RequirementStatus struct {
 	Requirement
 	Cause      string `json:"cause,omitempty"`     // see [Record.WhyUnattested]; empty while the host is attested
