@@ -114,25 +114,14 @@ func (b *backend) deleteSignedBoot(ctx context.Context, req *logical.Request, d 
 	})
 }
 
+// changeSignedBoot is like changeHost, but also validates the record, because a policy needs tpm_ids.
 func (b *backend) changeSignedBoot(ctx context.Context, s logical.Storage, name string, change func(logical.Storage, *host) error) (*logical.Response, error) {
-	b.recordsMu.Lock()
-	defer b.recordsMu.Unlock()
-	return responseForWrite(b.transact(ctx, s, func(s logical.Storage) error {
-		h, err := load[host](ctx, s, hostPrefix+name)
-		if err != nil {
-			return err
-		}
-		if h == nil {
-			return userError("host does not exist")
-		}
+	return b.changeHost(ctx, s, name, func(s logical.Storage, h *host) error {
 		if err := change(s, h); err != nil {
 			return err
 		}
-		if err := h.validate(); err != nil {
-			return err
-		}
-		return save(ctx, s, hostPrefix+name, h)
-	}))
+		return h.validate()
+	})
 }
 
 const (
