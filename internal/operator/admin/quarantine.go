@@ -111,7 +111,7 @@ func Remove(bao *openbao.Client, names ...string) *plan.Plan {
 // its identity.
 func removeHost(p *plan.Plan, h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
 	for _, r := range roles {
-		p.Add("stop issuing "+r.Program()+" certificates to "+h.Name, openbao.Delete(r.Path()))
+		p.Add("stop issuing "+r.Program()+" certificates to "+h.Name+" from "+r.Mount, openbao.Delete(r.Path()))
 	}
 	if policy := openbao.PolicyPath(attest.HostPolicy(h.Name)); p.Bao.Read(policy) != nil {
 		p.Add("delete the policy of "+h.Name, openbao.Delete(policy))

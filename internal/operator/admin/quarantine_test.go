@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"encoding/json"
 	"fmt"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/testutil/baostub"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -73,6 +75,21 @@ func TestEnableNeedsUsableIdentity(t *testing.T) {
 		"unreadable identity":     {openbao.Fields{lookupEntity: baostub.Broken()}, "storage failed", ""},
 		"unknown host":            {openbao.Fields{webPath: nil}, "web", enables},
 	}.run(t, func(bao *openbao.Client) *plan.Plan { return Enable(bao, "web") })
+}
+
+func TestRemoveNamesMountOfEachRole(t *testing.T) {
+	s := baostub.Start(t)
+	s.Client.PKIMounts = []string{"pki_new", "pki_old"}
+	s.Set(webPath, openbao.Host{State: openbao.StateActive})
+	for _, mount := range s.Client.PKIMounts {
+		s.Set(mount+"/roles", baostub.Listing{"web.nginx": nil})
+		s.Set(mount+"/roles/web.nginx", openbao.Fields{"server_flag": true})
+	}
+	steps, err := json.Marshal(Remove(s.Client, "web").Steps)
+	must.OK(t, err)
+	for _, mount := range s.Client.PKIMounts {
+		baostub.CheckText(t, string(steps), "stop issuing nginx certificates to web from "+mount, "")
+	}
 }
 
 func TestRemoveDeletesOnlyWhatBelongsToHost(t *testing.T) {
