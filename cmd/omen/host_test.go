@@ -23,3 +23,11 @@ func TestLastRefusedBootIsShownButNotPromoted(t *testing.T) {
 	baostub.CheckText(t, out.String(), "last refused\t2h ago (2026-01-02 03:04:05 UTC, role omen)\n\tadded single\n\tthe firmware changed", "REFUSED")
 	baostub.CheckText(t, strings.Join(describePromotedBoot(b), "\n"), "no change", "single")
 }
+
+func TestHostOmitsReportedRestriction(t *testing.T) {
+	var detail snapshot.HostDetail
+	must.OK(t, json.Unmarshal([]byte(`{"alarms": [{"kind": "restriction", "level": "warning"}, {"kind": "expiry", "level": "info"}]}`), &detail.Report))
+	var out strings.Builder
+	printHostDetail(rowWriter{&out}, hostOutput{HostDetail: &detail}, time.Now())
+	baostub.CheckText(t, out.String(), "info: expiry", "restriction")
+}
