@@ -142,7 +142,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	}
 	must.OK(h.T, wait.Poll(h.Context, checkServing))
 
-	load := scenarios.StartLoadGenerator(h.Context, h.Env.Network, p.Address)
+	load := scenarios.StartLoadGenerator(h.Context, h.Env.Network, p)
 	for range 3 {
 		if output := h.MustRun("omen-agent", "renew"); strings.Contains(output, "not verified") {
 			h.T.Errorf("the renewal is not verified:\n%s", output)
@@ -152,7 +152,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	h.writeAgentConfig(config + "ttl = \"12h\"\n")
 	h.renewViaDaemon(p)
 	handshakes, err := load.Stop()
-	if (err != nil && !p.MayFailHandshakes) || handshakes < 20 {
+	if err != nil || handshakes < 20 {
 		h.T.Errorf("got %d handshakes and error %v, want at least 20 and no failure", handshakes, err)
 	}
 	h.MustRun("sh", "-ec", `systemctl stop $(systemctl show --value --property=TriggeredBy "$0") "$0"`, p.Unit)

@@ -109,10 +109,13 @@ func (h *testHost) describeProgram(profile, addScript string) scenarios.Program 
 	if file := regexp.MustCompile(`in a new file ([^ ,]+)`).FindStringSubmatch(info.Add); file != nil {
 		addScript = fmt.Sprintf(newFileScript, file[1]) + "\n" + addScript
 	}
-	// At a reload, Caddy opens a new socket with SO_REUSEPORT and closes the old socket. The kernel
-	// then resets the connections that are still in the old socket's queue.
-	mayFail := info.Action != "reload" || profile == "caddy"
-	return scenarios.Program{Profile: profile, Unit: info.Unit, Address: info.Probe, AddConfig: addScript, MayFailHandshakes: mayFail}
+	return scenarios.Program{
+		Profile: profile, Unit: info.Unit, Address: info.Probe, AddConfig: addScript,
+		MayFailHandshakes: info.Action != "reload",
+		// At a reload, Caddy opens a new socket with SO_REUSEPORT and closes the old socket. The kernel
+		// then resets the connections that are still in the old socket's queue.
+		MayResetConnections: profile == "caddy",
+	}
 }
 
 type profileInfo struct{ Unit, Folder, Probe, Action, Add string }

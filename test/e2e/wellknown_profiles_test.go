@@ -83,7 +83,7 @@ func (h *testHost) stopProgram(t *testing.T, p scenarios.Program) {
 // handshakes that they made.
 func (h *testHost) renewUnderLoad(ctx context.Context, t *testing.T, p scenarios.Program) int64 {
 	t.Helper()
-	load := scenarios.StartLoadGenerator(ctx, h.env.Network, p.Address)
+	load := scenarios.StartLoadGenerator(ctx, h.env.Network, p)
 	before := must.Get(h.env.Network.ServedCertificate(ctx, p.Address))(t)
 	for range 3 {
 		if result := renew(ctx, t, h.Host, 0); strings.Contains(result.Stdout, "not verified") {

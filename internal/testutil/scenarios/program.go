@@ -4,10 +4,12 @@ package scenarios
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -27,6 +29,13 @@ type Program struct {
 	// happen while a program restarts, or if it reads its certificate and key from different
 	// generations.
 	MayFailHandshakes bool
+	// MayResetConnections is true if a reload can reset connections that the server has not accepted yet.
+	MayResetConnections bool
+}
+
+// expectsFailure reports whether a renewal may cause a handshake to fail with err.
+func (p Program) expectsFailure(err error) bool {
+	return p.MayFailHandshakes || (p.MayResetConnections && errors.Is(err, syscall.ECONNRESET))
 }
 
 // pgCtlCluster controls the only PostgreSQL cluster, whose version depends on the Debian release.
@@ -87,12 +96,12 @@ type LoadGenerator struct {
 	cancel     context.CancelFunc
 	clients    sync.WaitGroup
 	handshakes atomic.Int64
-	firstErr   atomic.Pointer[error] // first failed handshake
+	firstErr   atomic.Pointer[error] // first unexpected failure of a handshake
 }
 
-// StartLoadGenerator starts three clients that connect to address. Each makes at most one
+// StartLoadGenerator starts three clients that connect to the program. Each makes at most one
 // connection every 10 ms, so that the service has time for other work.
-func StartLoadGenerator(ctx context.Context, network *testnet.Network, address string) *LoadGenerator {
+func StartLoadGenerator(ctx context.Context, network *testnet.Network, p Program) *LoadGenerator {
 	g := &LoadGenerator{}
 	ctx, g.cancel = context.WithCancel(ctx)
 	for range 3 {
@@ -100,7 +109,7 @@ func StartLoadGenerator(ctx context.Context, network *testnet.Network, address s
 			ticker := time.NewTicker(10 * time.Millisecond)
 			defer ticker.Stop()
 			for ; ctx.Err() == nil; <-ticker.C {
-				if _, err := network.ServedCertificate(ctx, address); err != nil && ctx.Err() == nil {
+				if _, err := network.ServedCertificate(ctx, p.Address); err != nil && ctx.Err() == nil && !p.expectsFailure(err) {
 					g.firstErr.CompareAndSwap(nil, &err)
 				}
 				g.handshakes.Add(1)
@@ -111,7 +120,7 @@ func StartLoadGenerator(ctx context.Context, network *testnet.Network, address s
 }
 
 // Stop stops the clients. It returns the number of attempted handshakes and the first handshake
-// error.
+// error that the program is not expected to cause.
 func (g *LoadGenerator) Stop() (handshakes int64, err error) {
 	g.cancel()
 	g.clients.Wait()
