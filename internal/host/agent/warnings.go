@@ -39,7 +39,8 @@ func (a *Agent) Warnings() (warnings []string) {
 func (a *Agent) unrenewableCertWarnings(names map[string]roleNames) (warnings []string) {
 	orphans, err := a.orphanedSets()
 	for _, s := range orphans {
-		warnings = append(warnings, fmt.Sprintf(`set %s in %s is not renewed, because agent.toml has no [[certificate]] for it. Add the certificate again, or run "omen-agent uninstall" to remove all sets and then "omen-agent renew"`, s.name, s.dir))
+		warnings = append(warnings, fmt.Sprintf(`set %s in %s is not renewed, because agent.toml has no [[certificate]] for it. Add the certificate again. `+
+			`Only if no service needs its files, and the other services may be interrupted, run "omen-agent uninstall" to remove all sets and then "omen-agent renew"`, s.name, s.dir))
 	}
 	if err != nil {
 		warnings = append(warnings, fmt.Sprintf("cannot read the installed certificates: %v", err))
