@@ -64,7 +64,7 @@ func WaitForAttestation(ctx context.Context, env *Env) (string, error) {
 	if want := fmt.Sprintf("attested by Keylime (policy %q)", policyName); !strings.Contains(output, want) {
 		return "", fmt.Errorf("omen apply did not print %s:\n%s", want, output)
 	}
-	return "omen-agent run now polls Keylime on spire, every second instead of every minute\n" + output, nil
+	return "spire now polls Keylime, every second instead of every minute\n" + output, nil
 }
 
 // CheckStillAttested checks that the verifier's attestation count keeps rising, and that Omen
