@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -134,9 +135,26 @@ func keylimeProfile(name string) *keylime.Profile {
 }
 
 func printPrograms(w io.Writer, programs []programInfo) {
+	if termcolor.IsTerminal(w) {
+		printProgramSummaries(w, programs)
+		return
+	}
 	termsafe.Fprintf(w, "PROFILE\tUNIT\tDIRECTORY\tSOURCE\n")
 	for _, p := range programs {
 		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Word, cmp.Or(p.Unit, "-"), cmp.Or(p.Folder, "-"), cmp.Or(p.File, "built-in"))
+	}
+}
+
+// printProgramSummaries prints a narrow table for a terminal, and below it the files of custom profiles.
+func printProgramSummaries(w io.Writer, programs []programInfo) {
+	termsafe.Fprintf(w, "PROFILE\tUNIT\tDIRECTORY\n")
+	for _, p := range programs {
+		termsafe.Fprintf(w, "%s\t%s\t%s\n", p.Word, cmp.Or(p.Unit, "-"), cmp.Or(p.Folder, "-"))
+	}
+	for _, p := range programs {
+		if p.File != "" {
+			termsafe.Fprintf(w, "note: %s is defined in %s\n", p.Word, p.File)
+		}
 	}
 }
 

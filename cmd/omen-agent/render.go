@@ -33,9 +33,7 @@ func formatTime(t time.Time) string {
 func printOutcome(w io.Writer, o *agent.Outcome) {
 	termsafe.Fprintf(w, "host\t%s\n", o.Host)
 	termsafe.Fprintf(w, "generation\t%s\n", formatGenerations(o.CurrentGenerations))
-	for _, c := range o.Certificates {
-		termsafe.Fprintf(w, "certificate\t%s\tserial %s\texpires %s\n", c.Name, c.Serial, formatTime(c.NotAfter))
-	}
+	printInstalled(w, o.Certificates)
 	for _, s := range o.Secrets {
 		termsafe.Fprintf(w, "secret\t%s\t%s\n", s.Name, formatSecret(s))
 	}
@@ -44,6 +42,18 @@ func printOutcome(w io.Writer, o *agent.Outcome) {
 		termsafe.Fprintf(w, "started\t%s, which was not running\n", unit)
 	}
 	printUnverified(w, o.Unverified)
+}
+
+// printInstalled prints one row for each certificate. A terminal has no room for the serial number,
+// which "omen-agent status" shows.
+func printInstalled(w io.Writer, certificates []install.Certificate) {
+	for _, c := range certificates {
+		termsafe.Fprintf(w, "certificate\t%s\t", c.Name)
+		if !termcolor.IsTerminal(w) {
+			termsafe.Fprintf(w, "serial %s\t", c.Serial)
+		}
+		termsafe.Fprintf(w, "expires %s\n", formatTime(c.NotAfter))
+	}
 }
 
 // formatGenerations formats the current generation number of each certificate set, for example "3"

@@ -30,9 +30,7 @@ func (r *rollbackCommand) Run(inv *invocation, a *agent.Agent) error {
 
 func printRollbackResult(w io.Writer, r *agent.RollbackResult) {
 	termsafe.Fprintf(w, "generation\t%d\trolled back from %d\n", r.Generation, r.From)
-	for _, c := range r.Certificates {
-		termsafe.Fprintf(w, "certificate\t%s\tserial %s\texpires %s\n", c.Name, c.Serial, formatTime(c.NotAfter))
-	}
+	printInstalled(w, r.Certificates)
 	termsafe.Fprintf(w, "applied to\t%s\n", formatList(r.Restarted))
 	printUnverified(w, r.Unverified)
 }

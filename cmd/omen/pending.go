@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -30,6 +31,14 @@ func (*pendingCommand) Run(s *session, bao *openbao.Client) error {
 func printPendingMachines(w io.Writer, waiting []openbao.PendingMachine) {
 	if len(waiting) == 0 {
 		termsafe.Fprintf(w, "no machines are waiting for approval\n")
+		return
+	}
+	if termcolor.IsTerminal(w) { // four columns do not fit
+		termsafe.Fprintf(w, "SUGGESTED NAME\tMACHINE\n")
+		for _, m := range waiting {
+			termsafe.Fprintf(w, "%s\t%s, waiting since %s\n", cmp.Or(m.WantedName, "-"), m.Address, formatTimestamp(m.FirstSeen))
+			termsafe.Fprintf(w, "\tTPM %s\n", describeTPM(m))
+		}
 		return
 	}
 	termsafe.Fprintf(w, "SUGGESTED NAME\tTPM\tADDRESS\tWAITING SINCE\n")

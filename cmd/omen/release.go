@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -34,6 +35,12 @@ func (c *releaseCommand) Run(s *session, bao *openbao.Client) error {
 func printBans(w io.Writer, bans []*openbao.Ban) {
 	if len(bans) == 0 {
 		termsafe.Fprintf(w, "no TPM is banned\n")
+		return
+	}
+	if termcolor.IsTerminal(w) { // a TPM ID leaves no room for other columns
+		for _, b := range bans {
+			termsafe.Fprintf(w, "%s\n  %s: %s %s\n", b.Name, cmp.Or(b.Host, "no host"), b.Reason, formatAgo(b.At, time.Now()))
+		}
 		return
 	}
 	termsafe.Fprintf(w, "BANNED TPM\tHOST\tREASON\tSINCE\n")

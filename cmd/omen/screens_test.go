@@ -72,6 +72,14 @@ func TestGoldenScreens(t *testing.T) {
 		},
 		"status": func(w io.Writer) { printStatus(w, &health.Report{Hosts: 2, Healthy: 1, Findings: violationFindings()}) },
 		"apply":  func(w io.Writer) { printHostResult(w, applied) },
+		"pending": func(w io.Writer) {
+			printPendingMachines(w, []openbao.PendingMachine{{
+				WantedName: "web5", Manufacturer: "id:49465800", Model: "SLB9670", Class: "hardware", Address: "192.0.2.15", FirstSeen: now.Format(time.RFC3339),
+			}})
+		},
+		"bans": func(w io.Writer) {
+			printBans(w, []*openbao.Ban{{Name: string(healthy.TPMIDs[0]), Host: "web4", Reason: "deleted", At: time.Now().Add(-2 * time.Hour)}})
+		},
 	} {
 		screen := termtest.Capture(t, "dumb", "", func(w io.Writer) {
 			must.OK(t, termcolor.PrintJSONOrTable(w, false, name, func(w io.Writer, _ string) { show(w) }))

@@ -14,6 +14,8 @@ type phrase struct {
 	text string
 }
 
+func (p phrase) startsColumn() bool { return len(p.gap) > 1 }
+
 // programs lists the programs with which the commands in messages begin.
 var programs = strings.Fields(`apt bao cat chattr chmod chown cp dnf dpkg export findmnt fuser install journalctl keylime_tenant ln ls man mkdir mount mv namei
 	omen omen-agent openssl restorecon rm ss ssh ssh-keygen ssh-keyscan sudo systemctl timedatectl udevadm update-ca-certificates useradd usermod`)
@@ -67,6 +69,8 @@ func phraseLength(words []string, startsClause bool) int {
 			return end
 		}
 		return len(words)
+	case len(words) > 2 && strings.HasPrefix(words[2], "UTC"): // a date, a time and the zone
+		return 3
 	case len(words) > 2 && words[1] == "=":
 		return 2 + phraseLength(words[2:], false)
 	case strings.Count(first, `"`)%2 == 1:

@@ -78,9 +78,13 @@ func Text(text string, width int) string {
 func wrapLine(line string, width int) string {
 	current, rest := cutColumns(line, width/2)
 	indent := max(visibleWidth(current), smallIndent)
+	if current == strings.Repeat(" ", smallIndent) { // a list item, whose continuation must not look like the next item
+		indent += smallIndent
+	}
 	var out strings.Builder
-	for _, p := range splitPhrases(rest) {
-		if visibleWidth(current+p.gap+p.text) <= width {
+	phrases := splitPhrases(rest)
+	for i, p := range phrases {
+		if visibleWidth(current)+widthNeeded(phrases[i:]) <= width {
 			current += p.gap + p.text
 			continue
 		}
@@ -93,6 +97,18 @@ func wrapLine(line string, width int) string {
 		current = strings.Repeat(" ", indentFor(visibleWidth(p.text), indent, width)) + p.text
 	}
 	return out.String() + current
+}
+
+// widthNeeded returns the room that the first phrase needs to stay on the current line. The first phrase
+// of a column needs room for the whole column, whose remainder would otherwise land below another column.
+func widthNeeded(phrases []phrase) (width int) {
+	for i, p := range phrases {
+		if i > 0 && (p.startsColumn() || !phrases[0].startsColumn()) {
+			break
+		}
+		width += visibleWidth(p.gap + p.text)
+	}
+	return width
 }
 
 // indentFor returns the preferred indent for a phrase of the given length, or less if it then fits.
