@@ -1,6 +1,5 @@
 version: "2"
 run:
-  timeout: 10m
   build-tags: [long, keylimeagent, provider, spire, vm]
 linters:
   default: none
