@@ -1,5 +1,5 @@
-#!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
+# shellcheck shell=sh
 #
 # Saves a snapshot of OpenBao in the current directory, and keeps two weeks of snapshots. It stops at
 # the first error, so it deletes old snapshots only after it has saved a new one.
