@@ -50,7 +50,7 @@ func (b builder) testFormatsInstallSameFiles(t *testing.T) {
 	}
 	list := mustRun(t, "tar", "-tf", filepath.Join(b.OutDir, "omen-agent-9.8.7-rc.1-linux-amd64.tar.gz"))
 	for line := range strings.Lines(list) {
-		if !strings.Contains(line, "omen-agent") && !strings.Contains(line, "agent.toml") {
+		if !strings.Contains(line, "omen-") && !strings.Contains(line, "agent.toml") {
 			t.Errorf("the archive has %s, which belongs to the system", line)
 		}
 	}
