@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -100,7 +101,7 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 	if d.Report != nil {
 		r.writeRow("omen-agent", fmt.Sprintf("%s (reported %s)", d.Report.Version, termsafe.Time(d.Report.At)))
 		for _, a := range d.Report.Alarms {
-			if a.Kind == alarm.KindRestriction {
+			if a.Kind == alarm.KindRestriction && d.Keylime != nil && d.Keylime.State != keylimestate.Unknown {
 				continue // the Keylime row shows the restriction in effect, and the report may be older
 			}
 			if !slices.ContainsFunc(d.Findings, func(f *health.Finding) bool { return f.ReportsAlarm(a.Kind) }) {

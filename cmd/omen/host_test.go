@@ -8,8 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -24,10 +26,16 @@ func TestLastRefusedBootIsShownButNotPromoted(t *testing.T) {
 	baostub.CheckText(t, strings.Join(describePromotedBoot(b), "\n"), "no change", "single")
 }
 
-func TestHostOmitsReportedRestriction(t *testing.T) {
+func TestHostOmitsReportedRestrictionOnlyIfStateIsKnown(t *testing.T) {
 	var detail snapshot.HostDetail
 	must.OK(t, json.Unmarshal([]byte(`{"alarms": [{"kind": "restriction", "level": "warning"}, {"kind": "expiry", "level": "info"}]}`), &detail.Report))
-	var out strings.Builder
-	printHostDetail(rowWriter{&out}, hostOutput{HostDetail: &detail}, time.Now())
-	baostub.CheckText(t, out.String(), "info: expiry", "restriction")
+	show := func(a *fleet.Attestation) string {
+		var out strings.Builder
+		detail.Keylime = a
+		printHostDetail(rowWriter{&out}, hostOutput{HostDetail: &detail}, time.Now())
+		return out.String()
+	}
+	baostub.CheckText(t, show(&fleet.Attestation{State: keylimestate.Failing}), "info: expiry", "restriction")
+	baostub.CheckText(t, show(&fleet.Attestation{State: keylimestate.Unknown}), "warning: restriction", "")
+	baostub.CheckText(t, show(nil), "warning: restriction", "")
 }
