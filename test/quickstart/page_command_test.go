@@ -19,8 +19,9 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// pageCommandTimeout limits one command of a page.
-const pageCommandTimeout = 10 * time.Minute
+// pageCommandTimeout limits one command of a page. It only catches a hang: "apt-get upgrade" can take
+// more than ten minutes on an emulated guest.
+const pageCommandTimeout = 30 * time.Minute
 
 // An inputQueue holds the lines that the reader types at the prompts of one block.
 type inputQueue struct {
