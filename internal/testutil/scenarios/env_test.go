@@ -12,7 +12,7 @@ import (
 // runSteps runs steps in a new environment, which is closed when the test ends.
 func runSteps(t *testing.T, steps []Step) *Env {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	env := &Env{}
 	t.Cleanup(func() {
 		cancel()

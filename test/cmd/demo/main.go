@@ -7,6 +7,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -17,8 +18,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// demoTimeout limits the whole demo. It leaves a wide margin even on a slow machine.
-const demoTimeout = 5 * time.Minute
+// demoTimeout limits the whole demo. It only catches a hang: a slow, busy machine needs five minutes.
+const demoTimeout = 15 * time.Minute
 
 func main() { testnet.Main(run) }
 
@@ -46,7 +47,11 @@ func run() int {
 func runSteps(ctx context.Context, env *scenarios.Env) error {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	return env.RunSteps(ctx, os.Stdout, scenarios.FleetSteps())
+	err := env.RunSteps(ctx, os.Stdout, scenarios.FleetSteps())
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("timed out after %s: %w", demoTimeout, err)
+	}
+	return err
 }
 
 func printFailure(env *scenarios.Env, err error) {
