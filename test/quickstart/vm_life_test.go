@@ -52,8 +52,17 @@ func (s *site) setUp() {
 }
 
 func (s *site) renew() {
-	s.change("sha256sum /etc/keylime/certs/agent.crt", func() { s.guest.mustRun("omen-agent renew") })
-	s.mustRun("omen-agent renew")
+	// Under emulation, Keylime's Python agent can take longer to restart than the 62 seconds for which
+	// the verifier retries. Seven retries take 254 seconds.
+	const retriesDropIn = "/etc/keylime/verifier.conf.d/10-retries.conf"
+	if s.guest.emulated {
+		s.WriteFile(retriesDropIn, "[verifier]\nmax_retries = 7\n")
+		s.mustRun("systemctl restart keylime_verifier.service")
+		s.waitForAttestations(s.uuid)
+	}
+	s.change("sha256sum /etc/keylime/certs/agent.crt", func() { s.t.Log(s.guest.mustRun("omen-agent renew 2>&1")) })
+	s.mustRun("rm -f " + retriesDropIn)
+	s.mustRun("omen-agent renew") // restarts the verifier with its default retries
 	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures programs, and none of")
 }
 

@@ -110,7 +110,7 @@ func (s *site) withoutReset(step func()) func() {
 		step()
 		s.wantAttested()
 		if after := s.mustRun(countAdditions); after != before {
-			s.t.Errorf("attestation was reset: the agent had been added %s times, and now %s times", before, after)
+			s.t.Fatalf("attestation was reset: the agent had been added %s times, and now %s times", before, after)
 		}
 	}
 }
