@@ -96,7 +96,7 @@ GUEST_TEST_12 = TestMachineLife
 GUEST_TEST_13 = TestStrictServerLife
 
 test-vm: export KEYLIME_AGENT := $(abspath $(KEYLIME_AGENT))
-test-vm: root servers build packages ## test two Secure Boot VMs under Keylime through reboots and updates (needs root and amd64; under 40 minutes each with a fast, idle core) [GUESTS=12|13] [KEYLIME_AGENT=/path/keylime_agent]
+test-vm: root servers build packages ## test two Secure Boot VMs under Keylime through reboots and updates (needs root and amd64; about an hour each on a slow core without KVM) [GUESTS=12|13] [KEYLIME_AGENT=/path/keylime_agent]
 	@$(BUILD) -ldflags '-s -w -X main.version=$(firstword $(subst -, ,$(VERSION)))-dev.0' -o .cache/older-omen-agent ./cmd/omen-agent
 	@test/setup/debian-root.sh debian-tenant >/dev/null
 	@set -e; $(foreach guest,$(GUESTS),test/setup/secure-boot-image.sh $(guest) >/dev/null; \

@@ -119,7 +119,7 @@ func (g *guest) waitForUnit(unit string) {
 	g.t.Helper()
 	ticker := time.NewTicker(15 * time.Second)
 	defer ticker.Stop()
-	for deadline := time.Now().Add(30 * time.Minute); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(time.Hour); time.Now().Before(deadline); {
 		<-ticker.C
 		if state, ok := g.tryRun("systemctl show --property=ActiveState,Job --value " + unit); ok && strings.TrimSpace(state) == "inactive" {
 			return
