@@ -190,7 +190,7 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 }
 
 // followDeployHookGuide checks that the guide's script runs after the new certificate is installed,
-// and that a failing script undoes a renewal.
+// that a failing script undoes a renewal, and that omen-agent starts a service that the script has stopped.
 func (f *pageFleet) followDeployHookGuide(t *testing.T) {
 	f.run(t, page{path: "docs/services.md#run-a-script-after-each-renewal-deploy-hook"})
 
@@ -203,6 +203,10 @@ func (f *pageFleet) followDeployHookGuide(t *testing.T) {
 	if got := web3.installedCertificate(); got != before {
 		t.Errorf("after a failing script: got %s, want %s", got, before)
 	}
+
+	web3.mustRun("sed -i 's/systemctl reload/systemctl stop/' /usr/local/bin/after-renewal")
+	web3.waitForMessage("omen-agent renew --certificate nginx", "rolled back to the previous certificates")
+	wantServed(t, f.bao.forTest(t).mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
 
 // followStagingGuide checks that two fleets on one OpenBao have separate roots and hosts.
