@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"strings"
 
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -30,7 +29,7 @@ quarantine.
 The host's tokens stop working at once if your token may disable identities, as the omen-operator policy
 allows. Otherwise they expire within 15 minutes.
 
-With --revoke, exit code 10 means that some certificates were not revoked. The output lists them.`
+With --revoke, exit code 10 means that the host may still hold valid certificates. The output lists them.`
 }
 
 // Validate requires either host names or --resume.
@@ -69,7 +68,7 @@ func (c *quarantineCommand) Run(s *session, bao *openbao.Client) error {
 	if err := cmp.Or(err, revokeErr, showErr); err != nil {
 		return err
 	}
-	return errorIfDifferent(len(revocation.Shared)+len(revocation.Unrevocable) > 0)
+	return errorIfDifferent(revocation.IsIncomplete())
 }
 
 // revokeQuarantined revokes the certificates of hosts that can no longer get new certificates. Its result
@@ -78,10 +77,12 @@ func revokeQuarantined(bao *openbao.Client, names []string) (*admin.Revocation, 
 	// Look for live tokens before listing the certificates, because a token could sign another.
 	liveTokens := admin.ValidTokenWarnings(bao, names...)
 	revokePlan, revocation := admin.Revoke(bao, names...)
-	revocation.Unrevocable = append(revocation.Unrevocable, liveTokens...)
+	for _, warning := range liveTokens {
+		revocation.AddBlocker(warning)
+	}
 	err := revokePlan.Execute()
 	if err != nil {
-		revocation.Unrevocable = append(revocation.Unrevocable, err.Error())
+		revocation.AddBlocker(err.Error())
 	}
 	return revocation, err
 }
@@ -91,17 +92,4 @@ func printRevocation(w io.Writer, output quarantineOutput) {
 		termsafe.Fprintf(w, "logins are refused from now on\n")
 	}
 	printRevokedCertificates(w, output.Revocation)
-}
-
-func printRevokedCertificates(w io.Writer, output *admin.Revocation) {
-	for _, c := range output.Revoked {
-		termsafe.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
-	}
-	for _, c := range output.Shared {
-		termsafe.Fprintf(w, "not revoked: %s may belong to %s. If it does not, revoke it: %s\n", strings.Join(c.Names, ", "), strings.Join(c.Hosts, " or "), c.Revoke())
-	}
-	printEach(w, "not revoked: %s\n", output.Unrevocable)
-	if len(output.Revoked)+len(output.Shared)+len(output.Unrevocable) == 0 {
-		termsafe.Fprintf(w, "the host has no valid certificate\n")
-	}
 }

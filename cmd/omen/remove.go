@@ -28,8 +28,9 @@ Remove the host from fleet.toml as well.
 
 Without --revoke, the host's certificates stay valid until they expire, and omen can no longer find them.
 
-With --revoke, the host stays quarantined instead if a certificate cannot be revoked. Exit code 10 means
-that the host was removed, but that a certificate which may belong to another host was not revoked.`
+With --revoke, exit code 10 means that the host was removed, but may still hold valid certificates. The
+output lists them. If the revocation fails, the host stays quarantined instead. To remove it anyway, leave
+out --revoke.`
 }
 
 // Run removes hosts from OpenBao and bans their TPMs.
@@ -59,8 +60,11 @@ func (c *removeCommand) revokeAndRemove(s *session, removal *plan.Plan, names []
 		return err
 	}
 	revocation, err := revokeQuarantined(removal.Bao, names)
+	if err != nil {
+		termsafe.Fprintf(s.stderr, "note: nothing was removed. To remove the host anyway, leave out --revoke\n")
+	}
 	// The removal deletes the PKI roles, by which omen finds a host's certificates.
-	if err == nil && len(revocation.Unrevocable) > 0 {
+	if err == nil && revocation.BlocksRemoval {
 		err = errhint.Errorf("fix the cause, and run the same command again. To remove the host anyway, leave out --revoke",
 			"nothing was removed, because some certificates may still be valid. The quarantine is in effect")
 	}
@@ -71,7 +75,7 @@ func (c *removeCommand) revokeAndRemove(s *session, removal *plan.Plan, names []
 	if err := cmp.Or(err, showErr); err != nil {
 		return err
 	}
-	return errorIfDifferent(len(revocation.Shared) > 0)
+	return errorIfDifferent(revocation.IsIncomplete())
 }
 
 func printRemoval(w io.Writer, output quarantineOutput) {

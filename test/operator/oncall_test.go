@@ -78,7 +78,7 @@ func TestOnCallQuarantineWarnsAboutTokens(t *testing.T) {
 	if !slices.Contains(f.RevokedSerials(fleettest.PKIPath), serial) {
 		t.Error("the certificate is not revoked")
 	}
-	runOmen(t, "", "quarantine", "new", "--revoke", "-y").expect(0, "the host has no valid certificate")
+	runOmen(t, "", "quarantine", "new", "--revoke", "-y").expect(0, "found no valid certificate", "not checked: whether new may use")
 	runOmen(t, "", "enable", "web", "-y").expect(0)
 	web.Login()
 }

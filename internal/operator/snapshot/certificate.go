@@ -197,22 +197,18 @@ func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openb
 	}
 }
 
-// RoleIndex indexes the PKI roles of hosts by name, to find the hosts that an issued certificate
+// roleIndex indexes the PKI roles of hosts by name, to find the hosts that an issued certificate
 // may belong to.
-type RoleIndex struct {
+type roleIndex struct {
 	byName map[string][]*Certificate
 	broad  []*Certificate // roles that allow more names than they list
 	mounts []string       // mounts that may store a valid certificate
 }
 
-// BuildRoleIndex reads the PKI roles of the hosts and indexes them. It also adds an entry for each
-// role to [Host.Certificates].
-func BuildRoleIndex(bao *openbao.Client, hosts []*Host) *RoleIndex {
-	return newRoleIndex(hosts, selectFleet(hosts).readRoles(bao, bao.PKIMounts))
-}
-
-func newRoleIndex(hosts []*Host, roles []*pkirole.Role) *RoleIndex {
-	index := &RoleIndex{byName: map[string][]*Certificate{}}
+// newRoleIndex indexes the PKI roles of the hosts. It also adds an entry for each role to
+// [Host.Certificates].
+func newRoleIndex(hosts []*Host, roles []*pkirole.Role) *roleIndex {
+	index := &roleIndex{byName: map[string][]*Certificate{}}
 	hostsByName := map[string]*Host{}
 	for _, h := range hosts {
 		hostsByName[h.Name] = h
@@ -227,7 +223,7 @@ func newRoleIndex(hosts []*Host, roles []*pkirole.Role) *RoleIndex {
 
 // add creates and indexes the Certificate for a role. If the role has no_store set, the expiry is
 // estimated from the host's last login.
-func (idx *RoleIndex) add(h *Host, r *pkirole.Role) *Certificate {
+func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	c := &Certificate{Name: r.Program(), Role: r.Path(), Usages: r.Usages(), Names: r.Names(), PKIRole: r, tokenExpiry: cmp.Or(h.LastSeen, time.Now()).Add(openbao.MaxTokenTTL)}
 	switch latest := condition.LatestExpiry(h.Host, r.MaxLifetime(), time.Now()); {
 	case !h.HasLoggedIn() || r.MaxLifetime() > 0 && latest.Before(time.Now()):
@@ -249,24 +245,27 @@ func (idx *RoleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	return c
 }
 
-// Candidates returns the entries that an issued certificate could belong to. The role must allow
+// candidates returns the entries that an issued certificate could belong to. The role must allow
 // all of the certificate's names, and the host must have held a token when the certificate was
 // signed.
-func (idx *RoleIndex) Candidates(issued openbao.IssuedCertificate) []*Certificate {
+func (idx *roleIndex) candidates(issued openbao.IssuedCertificate) []*Certificate {
+	return slices.DeleteFunc(idx.candidatesInAnyMount(issued), func(c *Certificate) bool { return c.PKIRole.Mount != issued.Mount })
+}
+
+func (idx *roleIndex) candidatesInAnyMount(issued openbao.IssuedCertificate) []*Certificate {
 	if len(issued.Names) == 0 {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Concat(idx.byName[strings.ToLower(issued.Names[0])], idx.broad), func(c *Certificate) bool {
-		return c.PKIRole.Mount != issued.Mount || issued.NotBefore.After(c.tokenExpiry) ||
-			slices.ContainsFunc(issued.Names, func(name string) bool { return !c.PKIRole.AllowsName(name) })
+		return issued.NotBefore.After(c.tokenExpiry) || !allowsAllNames(c.PKIRole, issued.Names)
 	})
 }
 
 // assign attributes an issued certificate to the candidate PKI roles whose names match it exactly.
 // If no role matches exactly, it attributes the certificate to all candidates. IP addresses are
 // compared only for a certificate without DNS names, because OpenBao's certificate list omits them.
-func (idx *RoleIndex) assign(issued openbao.IssuedCertificate) {
-	matches := idx.Candidates(issued)
+func (idx *roleIndex) assign(issued openbao.IssuedCertificate) {
+	matches := idx.candidates(issued)
 	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {
 		return !fleet.SameSet(c.PKIRole.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
 	})

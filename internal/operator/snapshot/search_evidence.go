@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package snapshot
+
+import (
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// FoundCertificate is a valid certificate with the evidence of which host holds it. OpenBao does not
+// record who requested a certificate.
+type FoundCertificate struct {
+	openbao.IssuedCertificate
+	Owners    []string // hosts that have a PKI role which allows the certificate
+	Reporters []string // hosts that claim to have installed the certificate
+
+	// SharesName is true if one of the names is also in a selected host's roles or reported certificates.
+	SharesName bool
+	// IsExplained is true if a PKI role of any host accounts for all names and IP addresses.
+	IsExplained bool
+
+	allNames []string // with IP addresses
+}
+
+// attribute gathers the evidence for a listed certificate. cert is nil if it could not be parsed.
+func (s *searcher) attribute(issued openbao.IssuedCertificate, cert *x509.Certificate) FoundCertificate {
+	found := FoundCertificate{IssuedCertificate: issued, Reporters: s.reporters[issued.Serial], allNames: issued.Names}
+	if cert != nil {
+		found.allNames = fleet.Union(found.allNames, x509util.AltNames(cert)...)
+	}
+	found.allNames = withoutExtraEmails(found.allNames)
+	issued.Names = withoutExtraEmails(issued.Names)
+	for _, c := range s.candidates(issued) {
+		found.Owners = fleet.Union(found.Owners, c.PKIRole.Host())
+		if c.explains(found) {
+			found.IsExplained = true
+		}
+	}
+	return found
+}
+
+// withoutExtraEmails drops email addresses, unless there is no other name. OpenBao signs the DNS name
+// x@NAME for any role that allows NAME, with which a host could make a certificate match no role.
+func withoutExtraEmails(names []string) []string {
+	others := fleet.Filter(names, func(name string) bool { return !strings.Contains(name, "@") })
+	if len(others) == 0 {
+		return names
+	}
+	return others
+}
+
+// candidates extends [roleIndex.candidates] to a mount that a selected host's policy grants, but in which
+// no role is named after that host, as after a rename. The roles in all mounts then decide.
+func (s *searcher) candidates(issued openbao.IssuedCertificate) []*Certificate {
+	inAnyMount := s.index.candidatesInAnyMount(issued)
+	matches := func(c *Certificate) bool { return slices.Contains(inAnyMount, c) && len(c.PKIRole.BroadGrants()) == 0 }
+	for _, h := range s.granted[issued.Mount] {
+		if !h.hasRoleIn(issued.Mount) && slices.ContainsFunc(h.Certificates, matches) {
+			return inAnyMount
+		}
+	}
+	return s.index.candidates(issued)
+}
+
+// explains reports whether the role accounts for a certificate. A broad role would also cover the names
+// that other hosts have given up, so it accounts only for the certificates that its own host reports.
+func (c *Certificate) explains(found FoundCertificate) bool {
+	if len(c.PKIRole.BroadGrants()) > 0 {
+		return slices.Contains(found.Reporters, c.PKIRole.Host())
+	}
+	return allowsAllNames(c.PKIRole, found.allNames)
+}
+
+// addNames records names of a selected host. Every Keylime host has the loopback names, so they
+// identify no host.
+func (s *searcher) addNames(names []string) {
+	for _, name := range fleet.Subtract(names, "localhost", "127.0.0.1", "::1") {
+		s.names[strings.ToLower(name)] = true
+	}
+}
+
+func (s *searcher) hasName(name string) bool { return s.names[strings.ToLower(name)] }
+
+func reportersBySerial(hosts []*Host) map[string][]string {
+	reporters := map[string][]string{}
+	for _, h := range hosts {
+		for _, c := range h.installedCertificates() {
+			reporters[c.Serial] = fleet.Union(reporters[c.Serial], h.Name)
+		}
+	}
+	return reporters
+}
+
+// installedCertificates returns the entries of the host's last report that have a serial number.
+func (h *Host) installedCertificates() []report.Certificate {
+	if h.Report == nil {
+		return nil
+	}
+	return fleet.Filter(h.Report.Certificates, func(c report.Certificate) bool { return c.Serial != "" })
+}
+
+func (h *Host) hasRoleIn(mount string) bool {
+	return slices.ContainsFunc(h.Certificates, func(c *Certificate) bool { return c.PKIRole.Mount == mount })
+}
