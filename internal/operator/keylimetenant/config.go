@@ -51,7 +51,7 @@ func (c config) tlsDir() string {
 	return resolve(workDir(), dir)
 }
 
-// usesOmenCA reports whether the component has its certificates from Omen.
+// usesOmenCA reports whether the component uses the directory in which Omen installs certificates.
 func (c config) usesOmenCA() bool { return c.tlsDir() == keylime.CertsDir }
 
 // file returns the path of the certificate or private key that a setting names.

@@ -36,10 +36,14 @@ func (t *Tenant) newClient(ctx context.Context, profileName string) (*probe.Clie
 	if err != nil {
 		return nil, err
 	}
+	local := localCertificate(profileName)
+	if presented.Equal(local) {
+		return probe.NewPinnedClient(target.Address, local, t.certificate), nil
+	}
 	switch err := presented.VerifyHostname(host); {
 	case err == nil:
 		target.Bundle = slices.Concat(t.systemCAs(ctx, target.Address), t.bundle)
-	case t.config.isServerByOtherName(host, presented, localCertificate(profileName)):
+	case t.config.isServerByOtherName(host, presented, local != nil):
 		target.Leaf = presented
 	default:
 		hint := fmt.Sprintf("set %[1]s_ip in the tenant's configuration to a name for which you issued the %[1]s's certificate", profile.Component)
@@ -53,13 +57,13 @@ func (t *Tenant) newClient(ctx context.Context, profileName string) (*probe.Clie
 }
 
 // isServerByOtherName reports whether a certificate that is not valid for host still identifies the
-// server. local is the certificate that this machine has for the server, or nil.
-func (c config) isServerByOtherName(host string, presented, local *x509.Certificate) bool {
+// server. hasOther tells whether this machine has a different certificate for the server.
+func (c config) isServerByOtherName(host string, presented *x509.Certificate, hasOther bool) bool {
 	switch {
 	case !c.usesOmenCA() && presented.Subject.CommonName == "server":
 		return true // Keylime's own CA gives this name to its only server certificate
-	case local != nil:
-		return presented.Equal(local)
+	case hasOther:
+		return false
 	}
 	return keylime.IsLoopback(host) // a container or a tunnel, with no network in between
 }
@@ -81,10 +85,17 @@ func localCertificate(profileName string) *x509.Certificate {
 	return chain[0]
 }
 
+// hasOmensBundle reports whether Omen may have installed the trusted CAs. A deployment that is not
+// migrated yet can use the same directory, but Omen's bundle always has a root.
+func (t *Tenant) hasOmensBundle() bool {
+	cas, _ := keypair.ParseCertificates(t.bundle) // probe.NewClient reports a damaged bundle
+	return t.config.usesOmenCA() && slices.ContainsFunc(cas, keypair.IsRoot)
+}
+
 // systemCAs returns the server's CAs if the system trusts them. keylime_tenant accepts those too,
 // and a deployment that is not migrated yet may rely on that.
 func (t *Tenant) systemCAs(ctx context.Context, address string) (bundle []byte) {
-	if t.config.usesOmenCA() {
+	if t.hasOmensBundle() {
 		return nil
 	}
 	keepChain := func(state tls.ConnectionState) error {

@@ -92,7 +92,7 @@ func TestRemoteServerNeedsItsNameUnderOmensCA(t *testing.T) {
 	var presented x509.Certificate
 	presented.Subject.CommonName = "server"
 	for host, want := range map[string]bool{"192.0.2.1": false, "127.0.0.1": true} {
-		if got := c.isServerByOtherName(host, &presented, nil); got != want {
+		if got := c.isServerByOtherName(host, &presented, false); got != want {
 			t.Errorf("%s: got %t", host, got)
 		}
 	}
