@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"path"
 	"path/filepath"
 
 	"github.com/alecthomas/kong"
@@ -25,8 +26,39 @@ func (s *session) connect(fleetFile string) *openbao.Client {
 	s.connectedFile = cmp.Or(fleetFile, defaultFleetFile)
 	namespace, err := s.selectNamespace(s.connectedFile)
 	bao := openbao.Connect(s.ctx)
+	if errors.Is(err, os.ErrPermission) && s.connectedFile == defaultFleetFile {
+		err = s.assumeRootNamespace(bao)
+	}
 	bao.Fail(err)
 	return bao.WithNamespace(namespace)
+}
+
+// assumeRootNamespace lets a user who may not read the default fleet file work in the root namespace, so
+// that the file cannot prevent a quarantine. It returns an error if the file may belong to another fleet.
+func (s *session) assumeRootNamespace(bao *openbao.Client) error {
+	// After "sudo -u", the user often has no access to the current directory, and nothing suggests a file.
+	if _, err := os.Lstat(defaultFleetFile); err == nil {
+		if other := findFleetBelow(bao); other != "" {
+			return errhint.Errorf("name the fleet's namespace in BAO_NAMESPACE. For the root namespace, run omen in another directory",
+				"%w: you may not read %s, which may belong to the fleet in the namespace %q", errUsage, defaultFleetFile, other)
+		}
+	}
+	termsafe.Fprintf(s.stderr, "note: using the root namespace, because you may not read %s in this directory. For another namespace, set BAO_NAMESPACE\n", defaultFleetFile)
+	return nil
+}
+
+// findFleetBelow returns a namespace below that of bao in which the token can see a fleet, or "".
+func findFleetBelow(bao *openbao.Client) string {
+	for _, name := range bao.Child().ListKeys("sys/namespaces") {
+		inner := bao.WithNamespace(path.Join(bao.Namespace, name))
+		if inner.Child().FindMounts().Err() == nil {
+			return inner.Namespace
+		}
+		if found := findFleetBelow(inner); found != "" {
+			return found
+		}
+	}
+	return ""
 }
 
 // selectNamespace returns the namespace that the fleet file names, or else BAO_NAMESPACE.
@@ -47,8 +79,7 @@ func (s *session) selectNamespace(fleetFile string) (string, error) {
 }
 
 func (s *session) readNamespace(fleetFile string) (*fleet.Namespace, error) {
-	// After "sudo -u", the user often has no access to the current directory.
-	if _, err := os.Lstat(fleetFile); errors.Is(err, os.ErrNotExist) || errors.Is(err, os.ErrPermission) && fleetFile == defaultFleetFile { //nolint:gosec // the operator names the file
+	if _, err := os.Lstat(fleetFile); errors.Is(err, os.ErrNotExist) { //nolint:gosec // the operator names the file
 		return nil, nil
 	}
 	text, err := s.readFleetText(fleetFile)
