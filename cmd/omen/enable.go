@@ -4,9 +4,7 @@ package main
 
 import (
 	"funlab.casa/omen/internal/operator/admin"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 type enableCommand struct {
@@ -19,12 +17,12 @@ type enableCommand struct {
 func (*enableCommand) Help() string {
 	return `The host can log in again, and renews at once if omen can reach it over SSH. Revoked certificates stay revoked.
 
-This also clears a violation of the host's Keylime policy, even if the host is active.`
+This also clears a violation of the host's Keylime policy. To clear the violation of an active host, name
+that host, because a pattern selects only hosts that cannot log in.`
 }
 
 // Run allows quarantined or disabled hosts to log in again.
 func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
-	names := snapshot.ExpandPatterns(bao, c.Names)
-	blocked := fleet.Filter(names, func(name string) bool { return bao.Child().Host(name).IsBlocked() })
-	return c.runPlanAndRenew(s, admin.Enable(bao, names...), c.Yes, blocked)
+	p, blocked := admin.Enable(bao, c.Names...)
+	return c.runPlanAndRenew(s, p, c.Yes, blocked)
 }

@@ -52,7 +52,8 @@ func TestQuarantineAndEnable(t *testing.T) {
 	if p := mustExecute(t, admin.Quarantine(bao, "web")); len(p.Steps) != 1 {
 		t.Errorf("again: %+v", p.Steps)
 	}
-	mustExecute(t, admin.Enable(bao, "web"))
+	enable, _ := admin.Enable(bao, "web")
+	mustExecute(t, enable)
 	if !f.CanWrite(token, sign) {
 		t.Error("the token of a re-enabled host does not work")
 	}

@@ -48,24 +48,6 @@ func noteSecrets(p *plan.Plan, host string) {
 	}
 }
 
-// Enable plans to undo [Quarantine]. OpenBao rejects logins of a disabled identity, so a host stays
-// quarantined if its identity cannot be enabled.
-func Enable(bao *openbao.Client, names ...string) *plan.Plan {
-	p := &plan.Plan{Bao: bao, ContinueOnError: true}
-	found := false
-	for _, name := range names {
-		identities := enableIdentities(p, name)
-		if step := setState(p, name, "enable", "allow logins by"); step != nil {
-			step.DependsOn = identities
-			found = true
-		}
-	}
-	if !found {
-		bao.Fail(snapshot.HostNotFound(names...))
-	}
-	return p
-}
-
 // setState adds and returns the step that changes the state of a host. It adds the step even if the
 // host's record cannot be read. If the host does not exist, it adds a failing step and returns nil.
 func setState(p *plan.Plan, name, action, effect string) *plan.Step {

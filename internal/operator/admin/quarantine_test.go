@@ -74,7 +74,10 @@ func TestEnableNeedsUsableIdentity(t *testing.T) {
 		"identity stays disabled": {openbao.Fields{lookupEntity: entity(true), writesEntity: baostub.Denied()}, "is disabled", enables},
 		"unreadable identity":     {openbao.Fields{lookupEntity: baostub.Broken()}, "storage failed", ""},
 		"unknown host":            {openbao.Fields{webPath: nil}, "web", enables},
-	}.run(t, func(bao *openbao.Client) *plan.Plan { return Enable(bao, "web") })
+	}.run(t, func(bao *openbao.Client) *plan.Plan {
+		p, _ := Enable(bao, "web")
+		return p
+	})
 }
 
 func TestRemoveNamesMountOfEachRole(t *testing.T) {
