@@ -43,6 +43,7 @@ func (b *backend) pathHostReport() *framework.Path {
 			"join_document":    {Type: framework.TypeString, Description: "SHA-256 of the join document that the host joined with."},
 			"certificates":     {Type: framework.TypeSlice, Description: "For each certificate: name, serial, state (served, not-served or not-asked), and the more exact state observed."},
 			"roots":            {Type: framework.TypeStringSlice, Description: "SHA-256 of each root certificate that the host trusts."},
+			"local_roots":      {Type: framework.TypeStringSlice, Description: "Those of the roots that were configured on the host, and did not come from OpenBao."},
 			"system_roots":     {Type: framework.TypeStringSlice, Description: "SHA-256 of each root certificate that omen-agent has added to the system trust store."},
 			"trusts_any_name":  {Type: framework.TypeBool, Description: "Whether omen-agent also adds roots without name constraints to the system trust store."},
 			"secrets":          {Type: framework.TypeSlice, Description: "For each secret: name, state (present, absent or failed), and the more exact state observed."},

@@ -36,6 +36,10 @@ type Report struct {
 	Wildcards     bool          `json:"wildcards,omitempty"`   // whether omen-agent can request wildcard names
 	Alarms        []Alarm       `json:"alarms,omitempty"`
 
+	// LocalRoots lists those of Roots that the host's administrator has configured, as opposed to roots from
+	// OpenBao. It is nil after a manual setup, or if the host or the plugin is too old for it.
+	LocalRoots []string `json:"local_roots,omitzero"`
+
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
 	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // keylime:KEY=VALUE settings from the join command
 
@@ -139,6 +143,7 @@ func (r *Report) Check() error {
 		{"join_document", r.Document != "" && !digestPattern.MatchString(r.Document)},
 		{"certificates", slices.ContainsFunc(r.Certificates, Certificate.invalid)},
 		{"roots", slices.ContainsFunc(r.Roots, invalidDigest)},
+		{"local_roots", slices.ContainsFunc(r.LocalRoots, invalidDigest)},
 		{"system_roots", slices.ContainsFunc(r.SystemRoots, invalidDigest)},
 		{"secrets", slices.ContainsFunc(r.Secrets, Secret.invalid)},
 		{"alarms", slices.ContainsFunc(r.Alarms, Alarm.invalid)},

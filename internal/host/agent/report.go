@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -99,8 +100,27 @@ func (a *Agent) buildReport(s *State) *report.Report {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
 	}
+	a.addLocalRoots(r)
 	a.addSettings(r)
 	return r
+}
+
+// addLocalRoots lists the installed roots that the administrator of a joined host has configured.
+func (a *Agent) addLocalRoots(r *report.Report) {
+	if r.Document == "" {
+		return
+	}
+	r.LocalRoots = []string{} // nil would mean that this omen-agent is too old to tell
+	local, err := a.trustTracker().LocalRoots()
+	if err != nil {
+		a.log.Warn("cannot tell which roots were configured on this host", "error", err)
+		return
+	}
+	for _, root := range r.Roots {
+		if slices.Contains(local, root) {
+			r.LocalRoots = append(r.LocalRoots, root)
+		}
+	}
 }
 
 // addSettings describes the settings of a host that has joined.
@@ -231,10 +251,16 @@ var errReportsUnsupported = errors.New("OpenBao does not accept reports from thi
 
 // sendReport sends a report to OpenBao, and saves the result in the state file.
 func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.Report) error {
-	err := a.bao.Report(ctx, session, r)
-	// An older plugin rejects the fields that it does not know, so retry without them. The first retry
-	// also serves a host whose list of settings exceeds the size limit.
 	legacyReport := *r
+	if isTooLarge(r) {
+		legacyReport.Settings = nil
+	}
+	err := a.bao.Report(ctx, session, &legacyReport)
+	// An older plugin rejects the fields that it does not know, so retry without them.
+	legacyReport.LocalRoots = nil
+	if isMalformed(err) && r.LocalRoots != nil {
+		err = a.bao.Report(ctx, session, &legacyReport)
+	}
 	legacyReport.Settings = nil
 	if IsRejected(err) && r.Settings != nil {
 		err = a.bao.Report(ctx, session, &legacyReport)
@@ -265,6 +291,12 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 		a.updateStateOrWarn(func(saved *stateFile) { saved.Reported.Refused = errReportsUnsupported.Error() + ": " + hint })
 		return fmt.Errorf("%w: %w", errReportsUnsupported, err)
 	}
+}
+
+// isTooLarge reports whether r exceeds the plugin's size limit.
+func isTooLarge(r *report.Report) bool {
+	text, err := json.Marshal(r)
+	return err == nil && len(text) > report.MaxSize
 }
 
 // isMalformed reports whether OpenBao has rejected the content of a request, as opposed to its token.

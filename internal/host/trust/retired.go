@@ -49,7 +49,7 @@ func RetireDocument(dir string, document []byte, withdrawn []*x509.Certificate) 
 func readDigests(dir, name string) ([]string, error) {
 	data, err := safefs.ReadFile(filepath.Join(dir, name), statedir.MaxFileSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read the list of retired roots: %w", err)
+		return nil, fmt.Errorf("read the list %s: %w", name, err)
 	}
 	return strings.Fields(string(data)), nil
 }

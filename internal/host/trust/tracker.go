@@ -84,7 +84,10 @@ func (u *updater) updateFile(file rootFile) error {
 		}
 	}
 	u.warnAboutIgnoredRoots(file, after)
-	writeErr := file.write(before, after)
+	writeErr := u.tracker.recordSuccessors(file, u.rotationsOf(file))
+	if writeErr == nil {
+		writeErr = file.write(before, after)
+	}
 	u.updateRotations(file, announced, before, after, writeErr)
 	return u.tracker.saveRotations(u.rotations)
 }

@@ -7,16 +7,27 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// TrustedForeignRootHint is the hint for a result of [ForeignRoots]. Deleting the root from OpenBao
+// TrustedForeignRootHint returns the hint for a result of [ForeignRoots]. Deleting the root from OpenBao
 // does not help, because a host keeps its roots until it joins with a different join document.
-const TrustedForeignRootHint = "unless you added that root, or restored OpenBao from a backup that is older than the root, treat the CA as compromised. " +
-	`Create a CA in new mounts with "omen init --pki NAME", then run "omen apply". A host drops the root when it joins the new CA`
+func TrustedForeignRootHint(h openbao.Host) string {
+	hint := "unless you added that root, or restored OpenBao from a backup that is older than the root, treat the CA as compromised. " +
+		`Create a CA in new mounts with "omen init --pki NAME", then run "omen apply". A host drops the root when it joins the new CA`
+	if h.Report.LocalRoots == nil {
+		hint += ". " + RootOriginHint
+	}
+	return hint
+}
 
-// ForeignRoots returns the fingerprints of the roots that a host reports, except the known ones. A
-// host that was set up by hand has none, because its roots do not come from a join document.
+// RootOriginHint is the hint for a host whose report does not list its local roots.
+const RootOriginHint = "To check whether the root came from OpenBao, upgrade the plugin and omen-agent"
+
+// ForeignRoots returns the fingerprints of the roots that a host reports, except the known ones and
+// those that its administrator has configured. A host that was set up by hand has none, because its
+// roots do not come from a join document.
 func ForeignRoots(h openbao.Host, known []string) []string {
 	if h.Report == nil || h.Report.Document == "" {
 		return nil
 	}
-	return fleet.Subtract(reportedRoots(h), known...)
+	unknown := fleet.Subtract(reportedRoots(h), known...)
+	return fleet.Subtract(unknown, h.Report.LocalRoots...)
 }

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/joindoc"
 )
 
@@ -73,6 +74,7 @@ func (r *reader) readAll(selected selection) {
 	r.Fleet = readSection(r.bao, (*openbao.Client).Fleet)
 	r.readDocuments()
 	r.readKnownRoots()
+	r.readSecondCARoots()
 	r.probeListeners()
 	r.readLoginSettings()
 	r.readIssuers()
@@ -108,6 +110,14 @@ func (r *reader) readDocuments() {
 func (r *reader) readKnownRoots() {
 	if len(r.Documents) > 0 {
 		r.bao.IfAllowed(func(bao *openbao.Client) { r.KnownRoots = fleet.RootDigests(bao.Documents()...) })
+	}
+}
+
+func (r *reader) readSecondCARoots() {
+	known := slices.Concat(r.KnownRoots, fleet.RootDigests(slices.Collect(maps.Values(r.Documents))...))
+	r.SecondCARoots = map[string][]string{}
+	for i, roots := range openbao.ParallelMap(r.Hosts, func(h *Host) []string { return setup.SecondCARoots(r.bao, h.Host, known) }) {
+		r.SecondCARoots[r.Hosts[i].Name] = roots
 	}
 }
 

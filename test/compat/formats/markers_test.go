@@ -33,7 +33,7 @@ var storedMarkers = []string{
 	"omen/1/quote/", "omen/1/certify/", "omen/1/boot-state", "omen/1/challenge\x00",
 
 	// Files in the agent's state directory.
-	"status.json", "tpm.json", "srk.pub", "announced.json", "retired-roots", "successions", "system-store",
+	"status.json", "tpm.json", "srk.pub", "announced.json", "retired-roots", "successor-roots", "successions", "system-store",
 	"told-alarms", "keylime-alarms", "journal", "found", "doubts", "reactivated", "install.lock",
 	"current", "current.new", "gen-", "refused-", ".omen-manifest", ".sealed", ".forms",
 

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+func TestSecondCAIsAcceptedButHidesNoPlantedRoot(t *testing.T) {
+	f := newInitializedFleet(t, "")
+	f.Enrol("web", "nginx", "web.example.test").Login()
+	rootOf := func(mount string) string {
+		return report.Digest(parseCertificate(t, f.Read(mount + "/cert/ca")["certificate"]).Raw)
+	}
+	for _, mount := range []string{"partner", "attacker"} {
+		f.MountPKI(mount)
+		f.WritePKIRole(mount, "web.client", []string{"web.partner.test"}, nil)
+	}
+	own, partner, planted := rootFingerprints(t)[0], rootOf("partner"), rootOf("attacker")
+	document := openbao.Open(t.Context()).Fleet().Digest
+	adminToken, statusToken := os.Getenv("BAO_TOKEN"), f.CreateToken("omen-status")
+	importPlantedRoot := func(mount string) any {
+		return f.Write(mount+"/issuers/import/cert", map[string]any{"pem_bundle": f.Read("attacker/cert/ca")["certificate"]})["imported_issuers"].([]any)[0]
+	}
+	for _, tc := range []struct {
+		name         string
+		mounts       string // the mounts in which the policy grants the certificate "client"
+		fields       map[string]any
+		prepare      func()
+		wantAccepted bool
+	}{
+		{name: "local root", fields: map[string]any{"local_roots": []string{partner}}, wantAccepted: true},
+		{name: "no local root", mounts: "partner", fields: map[string]any{"local_roots": []string{}}},
+		{name: "older agent", mounts: "partner", wantAccepted: true},
+		{name: "not granted"},
+		{name: "granted twice", mounts: "attacker " + fleettest.PKIPath},
+		{name: "not installed", mounts: "partner", fields: map[string]any{"certificates": []report.Certificate{{Name: "client", State: report.NotServed}}}},
+		{name: "in the trust store", mounts: "partner", fields: map[string]any{"system_roots": []string{partner}}},
+		{name: "join document is gone", mounts: "partner", fields: map[string]any{"join_document": strings.Repeat("9f", 32)}},
+		{name: "planted in the second CA's chain", mounts: "partner", wantAccepted: true, prepare: func() {
+			f.Patch("partner/issuer/default", map[string]any{"manual_chain": []any{"self", importPlantedRoot("partner")}})
+		}},
+		{name: "planted as the fleet's issuer", mounts: fleettest.PKIPath, prepare: func() {
+			f.Write(fleettest.PKIPath+"/config/issuers", map[string]any{"default": importPlantedRoot(fleettest.PKIPath)})
+		}},
+	} {
+		if tc.prepare != nil {
+			tc.prepare()
+		}
+		paths := []string{fleettest.PKIPath + "/sign/web.nginx"}
+		for mount := range strings.FieldsSeq(tc.mounts) {
+			paths = append(paths, mount+"/sign/web.client")
+		}
+		f.WriteHostPolicy("web", paths...)
+		fields := map[string]any{
+			"version": "v0.3.1", "join_document": document, "roots": []string{own, partner, planted},
+			"certificates": []report.Certificate{{Name: "client", Serial: "01", State: report.NotAsked}},
+		}
+		maps.Copy(fields, tc.fields)
+		f.Write(report.Path(fleettest.AuthPath, "web"), fields)
+		for command, token := range map[string]string{"status": statusToken, "hosts --problems": adminToken, "audit": adminToken} {
+			t.Setenv("BAO_TOKEN", token)
+			output := runOmen(t, "", strings.Fields("--json "+command)...).stdout
+			isProblem := func(root string) bool {
+				return regexp.MustCompile(fmt.Sprintf("%s(, which)? has never belonged", root)).MatchString(output)
+			}
+			if !isProblem(planted) || isProblem(partner) == tc.wantAccepted {
+				t.Errorf("%s: omen %s: planted root %s, second CA %s\n%s", tc.name, command, planted, partner, output)
+			}
+		}
+	}
+}
