@@ -63,6 +63,10 @@ func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Unverif
 		unverified.Reason = fmt.Sprintf("%s serves a different certificate, as it did before the renewal", svc.address)
 	}
 	unverified.Remedy = hs.generalMember.item.Advice
+	if errors.Is(err, errNoRealName) {
+		unverified.Reason = errNoRealName.Error() + "; " + realNameHint
+		return unverified
+	}
 	if unverified.Remedy != "" {
 		unverified.Reason += "; if it listens elsewhere, set probe in [certificate.service]"
 		return unverified
@@ -73,6 +77,16 @@ func unverifiedNotServed(hs *hostState, svc *managedService, err error) *Unverif
 	}
 	unverified.Remedy = fmt.Sprintf("point the service's configuration at %s, and then reload it. If it listens on another address, set probe in [certificate.service]", files)
 	return unverified
+}
+
+// unverifiedUnknownNames returns the [UnverifiedCertificate] for a service that has loaded its new
+// certificate, but has a virtual host for none of the names that can be requested.
+func unverifiedUnknownNames(svc *managedService, err error) *UnverifiedCertificate {
+	if errors.Is(err, errNoRealName) {
+		return &UnverifiedCertificate{Certificate: svc.certName, Reason: errNoRealName.Error(), Remedy: realNameHint}
+	}
+	reason := svc.address + " presents the new certificate only for names that are no longer in it"
+	return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: "add the new names to the service's configuration, and then reload it"}
 }
 
 // unverifiedNoProbe returns the [UnverifiedCertificate] for the first certificate of a service that

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 
-	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -32,8 +31,9 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	leaf, err := probe.Presented(ctx, svc.address, installed)
-	if err != nil || leaf == nil || leaf.Equal(installed) || !wasInstalledEarlier(hs, c.next, installed, leaf) {
+	isOwn := func(leaf *x509.Certificate) bool { return wasInstalledEarlier(hs, c.next, installed, leaf) }
+	leaf, err := findPresented(ctx, svc.address, requestableNames(installed, hs.current.leaf(svc.certName)), isOwn)
+	if err != nil || leaf.Equal(installed) || !isOwn(leaf) {
 		return unverified
 	}
 	unverified.Outdated = true
@@ -61,7 +61,5 @@ func wasInstalledEarlier(hs *hostState, next snapshot, installed, leaf *x509.Cer
 		// reads its certificate from elsewhere.
 		return false
 	}
-	authorities, err := keypair.ParseCertificates(slices.Concat(next.bundle(), hs.current.bundle()))
-	signedBy := func(ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil }
-	return err == nil && leaf.Subject.CommonName == installed.Subject.CommonName && slices.ContainsFunc(authorities, signedBy)
+	return isSameIdentity(leaf, installed, slices.Concat(next.bundle(), hs.current.bundle()))
 }

@@ -10,13 +10,11 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
 	"funlab.casa/omen/install/fileset"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/internal/util/wildcard"
 )
 
 // ProbeResults holds the results of probing the services of a certificate set.
@@ -48,7 +46,7 @@ func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results Pr
 	}
 	for idx, svc := range hs.services {
 		finding := findings[idx]
-		served := finding != nil && finding.Err == nil
+		served := finding != nil && finding.hasPassed()
 		if isUnverified(unverified, svc.certName) && (served || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
 			unverified = slices.DeleteFunc(unverified, func(u UnverifiedCertificate) bool { return u.Certificate == svc.certName })
 			err = writeUnverified(hs, unverified)
@@ -68,7 +66,8 @@ func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results Pr
 }
 
 // CheckPorts performs one TLS handshake with each service that has a probe address, regardless of
-// the state of its systemd unit. It changes nothing and takes no lock.
+// the state of its systemd unit. It changes nothing and takes no lock. [Finding.NotChecked] identifies a
+// service that knows none of the names that can be requested.
 func (i *Installer) CheckPorts(ctx context.Context, items []Item) (findings []Finding, err error) {
 	hs := newHostState(i.withoutLog())
 	defer hs.close()
@@ -129,7 +128,7 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 	}
 	finding := checkHandshake(ctx, current, svc)
 	if finding.Err == nil {
-		finding.Warning = checkOtherNames(ctx, current, svc)
+		finding.Warning = checkEachName(ctx, current, svc)
 	}
 	if errors.As(finding.Err, new(*probe.WrongLeafError)) {
 		// If the service is not running, an unrelated process may be using its port.
@@ -138,32 +137,6 @@ func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Find
 		}
 	}
 	return &finding
-}
-
-// checkOtherNames requests each further DNS name of a certificate, and returns a warning if any name
-// gets another certificate. A mismatch causes no rollback, because operators often add a name
-// before its virtual host. Keylime has no virtual hosts.
-func checkOtherNames(ctx context.Context, current snapshot, svc *managedService) string {
-	target := svc.probeTarget(current)
-	if !svc.isGeneral() || target.Leaf == nil {
-		return ""
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	exact := slices.DeleteFunc(slices.Clone(target.Leaf.DNSNames), wildcard.Is)
-	wildcards := slices.DeleteFunc(slices.Clone(target.Leaf.DNSNames), func(name string) bool { return !wildcard.Is(name) })
-	names := slices.Concat(exact, wildcards) // the handshake has already requested the first
-	var wrong []string
-	for _, name := range names[min(1, len(names)):] {
-		target.ServerName = wildcard.RequestableName(name)
-		if errors.As(probe.CheckServed(ctx, target), new(*probe.WrongLeafError)) {
-			wrong = append(wrong, name)
-		}
-	}
-	if len(wrong) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address)
 }
 
 // startedAfterInstall reports whether svc was started after its current certificate was written.

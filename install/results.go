@@ -112,3 +112,8 @@ func (f Finding) NotChecked() (reason string, ok bool) {
 	}
 	return strings.TrimPrefix(f.Detail, notCheckedPrefix), true
 }
+
+func (f Finding) hasPassed() bool {
+	_, isSkipped := f.NotChecked()
+	return f.Err == nil && !isSkipped
+}

@@ -4,6 +4,7 @@ package install
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -132,7 +133,11 @@ func restoreServices(ctx context.Context, hs *hostState, c *change, verified sna
 	remaining := *c.journal
 	remaining.Services = nil
 	for _, svc := range c.restarted {
-		if err := restoreService(ctx, hs, c, svc, verified); err != nil {
+		switch err := restoreService(ctx, hs, c, svc, verified); {
+		case probe.Classify(err) == probe.WrongCertificate:
+			err = fmt.Errorf("roll back: %s has not loaded its previous certificate: %w", svc.controller.Name(), err)
+			errs = errors.Join(errs, err)
+		case err != nil:
 			remaining.Services = append(remaining.Services, svc.profile.Name)
 			err = fmt.Errorf("roll back: %s did not start again: %w", svc.controller.Name(), err)
 			errs = errors.Join(errs, err)
@@ -180,11 +185,16 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 }
 
 // awaitPreviousCertificate waits until svc presents the certificate that it had before the change,
-// or one from the last verified generation. If a reload does not achieve that, it tries a restart.
+// or one from the last verified generation. It restarts a service that no longer works after a reload.
 func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc *managedService, verified snapshot) error {
+	// Before a first installation, the service was observed under the new certificate's names.
+	names := requestableNames(verified.leaf(svc.certName), svc.initialState.leaf, c.next.leaf(svc.certName))
+	isPrevious := func(leaf *x509.Certificate) bool {
+		return leaf.Equal(svc.initialState.leaf) || verified.containsLeaf(leaf)
+	}
 	attempt := func(ctx context.Context) error {
-		leaf, err := probe.Presented(ctx, svc.address, c.next.leaf(svc.certName))
-		if err != nil || leaf.Equal(svc.initialState.leaf) || verified.containsLeaf(leaf) {
+		leaf, err := findPresented(ctx, svc.address, names, isPrevious)
+		if err != nil || isPrevious(leaf) {
 			return err
 		}
 		return &probe.WrongLeafError{Served: probe.Serial(leaf), Installed: probe.Serial(svc.initialState.leaf)}
@@ -194,6 +204,9 @@ func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc
 		err := awaitProbe(ctx, svc, limits, attempt)
 		if err == nil {
 			return nil
+		}
+		if probe.Classify(err) == probe.WrongCertificate && probe.Classify(checkServed(ctx, c.next, svc)) != probe.HandshakeFailed {
+			return err // the service still works, and whatever defeats its reload could also keep it from starting
 		}
 		hs.config.Log.Warn("restarting a service that did not recover after a reload", "service", svc.controller.Name(), "error", err)
 		if err := svc.controller.Restart(ctx); err != nil {

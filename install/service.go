@@ -140,12 +140,12 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 	return o
 }
 
-// presentedCertificate returns the certificate that svc currently presents. It sends a name from
-// the managed certificate as SNI.
+// presentedCertificate returns the certificate that svc currently presents. It requests the names of
+// the managed certificate, and prefers a response that comes from the certificate set.
 func presentedCertificate(ctx context.Context, hs *hostState, svc *managedService) (*x509.Certificate, error) {
 	var nameSource *x509.Certificate
 	if installed := hs.current.leaf(svc.certName); installed != nil && hs.current.managed {
-		err := probe.CheckServed(ctx, svc.probeTarget(hs.current))
+		err := checkServed(ctx, hs.current, svc)
 		switch {
 		case err == nil:
 			return installed, nil
@@ -156,7 +156,7 @@ func presentedCertificate(ctx context.Context, hs *hostState, svc *managedServic
 	} else if hs.generalMember.newKeyPair != nil {
 		nameSource = hs.generalMember.newKeyPair.Leaf()
 	}
-	return probe.Presented(ctx, svc.address, nameSource)
+	return findPresented(ctx, svc.address, requestableNames(nameSource), hs.lastVerified.containsLeaf)
 }
 
 // wasRunning reports whether the service was running. A service in an unknown state counts as

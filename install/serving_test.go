@@ -39,17 +39,21 @@ func (f *serviceFixture) serve(t *testing.T, item Item) (present func(Item)) {
 	return present
 }
 
-func TestRollbackRestartsOnlyIfReloadHadNoEffect(t *testing.T) {
+func TestRollbackRestartsOnlyServiceThatNoLongerWorks(t *testing.T) {
 	h := newTestHost(t)
 	old, rejected := h.webItem(), h.webItem()
+	works := func(f *serviceFixture) {
+		f.change.next.files = []safefs.File{fileset.PublicFile("web.crt", rejected.Chain), fileset.PublicFile("ca.crt", h.ca.Bundle())}
+	}
 	for name, tc := range map[string]serviceCase{
-		"no effect":              {reloadable, "restart", false},
-		"serves as before":       {combined(reloadable, func(f *serviceFixture) { f.svc.initialState.leaf = parseChain(t, rejected)[0] }), "", false},
-		"serves a verified file": {combined(reloadable, func(f *serviceFixture) { f.hs.lastVerified.files[0].Content = rejected.Chain }), "", false},
-		"restart fails":          {combined(reloadable, failingAction), "restart", true},
-		"already restarted":      {unchanged, "", true},
-		"can only be reloaded":   {combined(reloadable, unobservable), "", true},
-		"would not start again":  {combined(reloadable, func(f *serviceFixture) { f.startableErr = service.ErrCannotStart }), "", true},
+		"works with the new file": {combined(reloadable, works), "", true},
+		"fails verification":      {reloadable, "restart", false},
+		"serves as before":        {combined(reloadable, func(f *serviceFixture) { f.svc.initialState.leaf = parseChain(t, rejected)[0] }), "", false},
+		"serves a verified file":  {combined(reloadable, func(f *serviceFixture) { f.hs.lastVerified.files[0].Content = rejected.Chain }), "", false},
+		"restart fails":           {combined(reloadable, failingAction), "restart", true},
+		"already restarted":       {unchanged, "", true},
+		"can only be reloaded":    {combined(reloadable, unobservable), "", true},
+		"would not start again":   {combined(reloadable, func(f *serviceFixture) { f.startableErr = service.ErrCannotStart }), "", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newServiceFixture(t)

@@ -38,7 +38,7 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 	for _, svc := range hs.services {
 		for _, f := range verifyService(ctx, hs, svc) {
 			if f.Check == servedCheck && f.Err == nil && svc.address != "" {
-				f.Warning = checkOtherNames(ctx, hs.current, svc)
+				f.Warning = checkEachName(ctx, hs.current, svc)
 			}
 			findings = append(findings, f)
 		}

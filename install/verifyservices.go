@@ -43,14 +43,24 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 	}
 	readsManagedFiles := svc.initialState.servedInstalled || svc.initialState.leaf != nil && (hs.lastVerified.readErr != nil || hs.lastVerified.containsLeaf(svc.initialState.leaf))
 	limits := probeTimeouts(ctx, hs, svc)
-	target := svc.probeTarget(next)
 	if !readsManagedFiles {
 		limits[probe.WrongCertificate] = quickProbeTimeout
 	}
-	err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error { return probe.CheckServed(ctx, target) })
+	var servedErr error
+	err := awaitProbe(ctx, svc, limits, func(ctx context.Context) error {
+		servedErr = checkServed(ctx, next, svc)
+		if servedErr != nil && knowsNoNewName(ctx, svc, next.leaf(svc.certName)) {
+			return nil
+		}
+		return servedErr
+	})
 	switch {
-	case err == nil:
+	case err == nil && servedErr == nil:
 		return nil, nil
+	case err == nil:
+		return unverifiedUnknownNames(svc, servedErr), nil
+	case errors.Is(err, errNoRealName) && (!readsManagedFiles || hasOtherDefault(ctx, svc)):
+		return unverifiedNotServed(hs, svc, err), nil
 	case svc.initialState.isRegression(err, readsManagedFiles):
 		return nil, addTimeoutHint(hs.config.Set, svc, err)
 	default:
@@ -173,13 +183,17 @@ func checkService(ctx context.Context, hs *hostState, snap snapshot, svc *manage
 	return append(findings, alive)
 }
 
-// checkHandshake performs one TLS handshake to check that svc serves its certificate from snap.
+// checkHandshake returns the result of checkServed as a finding.
 func checkHandshake(ctx context.Context, snap snapshot, svc *managedService) Finding {
 	chain, err := snap.chain(svc.certName)
 	if err != nil {
 		return Finding{Certificate: svc.certName, Check: servedCheck, Err: err}
 	}
-	return Finding{Certificate: svc.certName, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: probe.CheckServed(ctx, svc.probeTarget(snap))}
+	err = checkServed(ctx, snap, svc)
+	if errors.Is(err, errNoRealName) {
+		return newSkippedFinding(svc.certName, servedCheck, errNoRealName.Error()+"; "+realNameHint)
+	}
+	return Finding{Certificate: svc.certName, Check: servedCheck, Detail: probe.Serial(chain[0]), Err: err}
 }
 
 // checkStaysUp returns an error if svc exits within earlyExitWindow. It returns early once the

@@ -117,6 +117,9 @@ func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) 
 }
 
 func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
+	if _, isSkipped := finding.NotChecked(); isSkipped {
+		return
+	}
 	isThis := func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }
 	isUnverified := slices.ContainsFunc(s.Unverified, isThis)
 	setMapEntry(&f.services, c.Name, serviceFacts{probe: &finding})

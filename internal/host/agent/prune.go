@@ -48,7 +48,8 @@ func observeUse(ctx context.Context, c *config.Certificate, state SetState) (f u
 	probes, probeErr := checkPorts(ctx, state)
 	for _, finding := range probes.Served {
 		if finding.Certificate == c.Name {
-			f.isPresented = finding.Err == nil
+			_, isSkipped := finding.NotChecked()
+			f.isPresented = finding.Err == nil && !isSkipped
 			f.isPortOpen = !finding.PortClosed()
 		}
 	}

@@ -66,7 +66,8 @@ func (c *CA) Bundle() []byte { return append(append([]byte{}, c.IntermediatePEM.
 
 // LeafOptions describes a leaf certificate. A zero NotAfter means one hour from now.
 type LeafOptions struct {
-	Name     string // common name and DNS name
+	Name     string   // common name and DNS name
+	AltNames []string // further DNS names
 	Usages   []x509.ExtKeyUsage
 	IPs      []string
 	URI      string
@@ -94,7 +95,7 @@ func (c *CA) IssueForKey(t testing.TB, opts LeafOptions, public crypto.PublicKey
 		opts.NotAfter = time.Now().Add(time.Hour)
 	}
 	template := &x509.Certificate{
-		SerialNumber: randomSerial(t), Subject: pkix.Name{CommonName: opts.Name}, DNSNames: []string{opts.Name},
+		SerialNumber: randomSerial(t), Subject: pkix.Name{CommonName: opts.Name}, DNSNames: append([]string{opts.Name}, opts.AltNames...),
 		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: opts.NotAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: opts.Usages,
 	}

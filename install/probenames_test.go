@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"crypto/x509"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testca"
+)
+
+// How nginx responds to a name that has no server block.
+const (
+	otherCertificate = "ssl_certificate /srv/other.pem; ssl_certificate_key /srv/other.pem;"
+	sameCertificate  = "ssl_certificate /srv/web/omen/web.pem; ssl_certificate_key /srv/web/omen/web.pem;"
+	noCertificate    = "ssl_reject_handshake on;"
+)
+
+const reloadNginx = `kill -HUP "$(cat /srv/web/nginx.pid)"`
+
+// startVirtualHosts starts nginx with a certificate for names, and the single site wiki.apps.test.
+func startVirtualHosts(t *testing.T, defaultServer, names string) *sandbox {
+	nginx := requireExecutable(t, "nginx", "apt-get install nginx-light")
+	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
+	s.mkdir("/srv/web/tmp", 0o700)
+	other := s.newItemFor("other.test")
+	s.write("/srv/other.pem", string(other.Chain)+string(other.Key))
+	s.setDefaultServer(defaultServer)
+	s.write("/srv/hook", reloadNginx)
+	s.item.Files = Files{Combined: "web.pem"}
+	s.item.Service = Service{Action: ActReload, Probe: "127.0.0.1:8443", Reload: []string{"/bin/sh", "/srv/hook"}}
+	must.OK(t, s.renew(s.newItemFor(names)))
+	s.start(nginx, "-c", "/srv/web/nginx.conf", "-e", "/srv/web/error.log")
+	s.waitForFile("/srv/web/nginx.pid")
+	return s
+}
+
+func (s *sandbox) setDefaultServer(settings string) {
+	servers := "server { listen 127.0.0.1:8443 ssl default_server; " + settings + " }\nserver { server_name wiki.apps.test;"
+	s.write("/srv/web/nginx.conf", strings.Replace(nginxConfig, "server {", servers, 1))
+}
+
+func (s *sandbox) newItemFor(names string) Item {
+	list := strings.Fields(names)
+	item := s.item
+	item.CA = s.ca.RootPEM
+	item.Chain, item.Key = s.ca.Issue(s.t, testca.LeafOptions{Name: list[0], AltNames: list[1:], Usages: testca.ServerUsage()})
+	return item
+}
+
+func (s *sandbox) describePort() string {
+	finding := must.Get(s.installer.CheckPorts(s.t.Context(), []Item{s.item}))(s.t)[0]
+	switch {
+	case finding.Err != nil:
+		return "fault"
+	case finding.Warning != "":
+		return "warning"
+	case finding.hasPassed():
+		return "in use"
+	}
+	return "not checked"
+}
+
+func TestProbeUsesNamesThatServerKnows(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	const site, all = "wiki.apps.test", "*.apps.test"
+	for name, tc := range map[string]struct {
+		defaultServer, before, after string
+		hook                         string // replaces the reload
+		newDefault                   string // takes effect at the reload
+		wantRollback, wantUnverified bool
+		wantPort                     string
+	}{
+		"wildcard added":          {defaultServer: otherCertificate, before: site, after: site + " " + all, wantPort: "in use"},
+		"wildcard replaces names": {defaultServer: otherCertificate, before: site, after: all, wantPort: "not checked"},
+		"wildcard renewed":        {defaultServer: noCertificate, before: all, after: all, wantUnverified: true, wantPort: "not checked"},
+		"wildcard is the default": {defaultServer: sameCertificate, before: all, after: all, wantPort: "in use"},
+		"new default server":      {defaultServer: sameCertificate, newDefault: otherCertificate, before: all, after: all, wantUnverified: true, wantPort: "not checked"},
+		"first name has no site":  {defaultServer: otherCertificate, before: site, after: "new.test " + site, wantPort: "warning"},
+		"first name is rejected":  {defaultServer: noCertificate, before: site, after: "new.test " + site, wantPort: "warning"},
+		"no name has a site":      {defaultServer: otherCertificate, before: site, after: "new.test", wantUnverified: true, wantPort: "fault"},
+		"hook fails":              {defaultServer: otherCertificate, before: site, after: "new.test", hook: "false", wantRollback: true, wantPort: "in use"},
+		"wildcard is not loaded":  {defaultServer: otherCertificate, before: site, after: all, hook: "true", wantRollback: true, wantPort: "in use"},
+		"default is not reloaded": {defaultServer: sameCertificate, before: all, after: all, hook: "true", wantRollback: true, wantPort: "in use"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startVirtualHosts(t, tc.defaultServer, tc.before)
+			if tc.hook != "" {
+				s.write("/srv/hook", tc.hook)
+				s.installer.Outage = 3 * time.Second
+			}
+			if tc.newDefault != "" {
+				s.setDefaultServer(tc.newDefault)
+				s.installer.Outage = 5 * time.Second
+			}
+			d := deliverItem(t, s.installer, s.newItemFor(tc.after))
+			if (d.Err != nil) != tc.wantRollback || d.RolledBack != tc.wantRollback || (len(d.Doubts) > 0) != tc.wantUnverified {
+				t.Fatalf("got %+v", d)
+			}
+			if got := s.describePort(); got != tc.wantPort {
+				t.Errorf("the port is %q, want %q", got, tc.wantPort)
+			}
+			installed := leafSerial(t, Item{Chain: must.Get(os.ReadFile("/srv/web/omen/web.crt"))(t)})
+			if got := probe.Serial(must.Get(presentedFor(t.Context(), s.item.Service.Probe, site))(t)); got != installed {
+				t.Errorf("the site presents %s, want %s", got, installed)
+			}
+		})
+	}
+}
+
+func TestEarlierWildcardCertificateIsFault(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	s := startVirtualHosts(t, sameCertificate, "*.apps.test")
+	change := must.Get(s.installer.Install(t.Context(), []Item{s.newItemFor("*.apps.test")}))(t)
+	must.OK(t, change.Close())
+	if got := s.describePort(); got != "fault" {
+		t.Errorf("the port is %q", got)
+	}
+}
