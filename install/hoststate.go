@@ -379,7 +379,7 @@ func (hs *hostState) setOriginal(original *record.Original) error {
 // in its journal.
 func (hs *hostState) restoreFromJournal() (err error) {
 	for _, svc := range hs.services {
-		svc.initialState = observationFromJournal(hs.journal.Reload.Before)
+		svc.initialState = observationFromJournal(svc, hs.journal.Reload.Before)
 	}
 	// The postponed installation was the first one, so the certificate directory did not exist
 	// before it.
@@ -393,7 +393,7 @@ func (hs *hostState) restoreFromJournal() (err error) {
 
 func (hs *hostState) close() {
 	for _, svc := range hs.services {
-		svc.controller.Close()
+		svc.close()
 	}
 	for _, dir := range []*safefs.Dir{hs.parent, hs.store.Dir} {
 		if dir != nil {

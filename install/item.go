@@ -62,6 +62,9 @@ type Item struct {
 	// OtherUnits lists other units that can run the same service. While one of them runs, a disabled
 	// unit is not started. It applies only to the General profile.
 	OtherUnits []string `json:"-"`
+	// ProfileUnit is the unit that usually runs the service, if Service has a reload command and no unit.
+	// A rollback starts it if the command has stopped it. It applies only to the General profile.
+	ProfileUnit string `json:"-"`
 }
 
 // A ChainVerifier reports whether the caller has already verified exactly this chain against a root

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"funlab.casa/omen/install/generation"
@@ -101,18 +102,21 @@ func recordUpcomingReload(hs *hostState, c *change) {
 		if len(svc.reload.Command) > 0 {
 			// Ignore errors. Without this journal entry, a crash is just handled as an interrupted
 			// installation.
-			_ = recordPendingReload(hs, c, svc, Reloading{svc.reload.Command[0], time.Now()})
+			_ = recordPendingReload(hs, c, svc, time.Now())
 		}
 	}
 }
 
-func recordPendingReload(hs *hostState, c *change, svc *managedService, r Reloading) error {
+func recordPendingReload(hs *hostState, c *change, svc *managedService, began time.Time) error {
 	before := record.ServiceState{Activity: string(svc.initialState.status.Activity), Silent: svc.initialState.portClosed, Served: svc.initialState.servedInstalled}
 	if svc.initialState.leaf != nil {
 		before.Leaf = svc.initialState.leaf.Raw
 	}
+	if svc.initialState.hookUnitRan {
+		before.Activity = string(service.Running)
+	}
 	j := *c.journal
-	j.Reload = &record.Reload{Command: r.Command, Began: r.Since, Was: hs.current.number, Fresh: c.isNewGeneration, Before: before}
+	j.Reload = &record.Reload{Command: strings.Join(svc.reload.Command, "\x00"), Began: began, Was: hs.current.number, Fresh: c.isNewGeneration, Before: before}
 	return writeJournal(hs, &j)
 }
 
@@ -146,7 +150,15 @@ func pendingReload(j *record.Journal) *Reloading {
 	if j == nil || j.Reload == nil {
 		return nil
 	}
-	return &Reloading{Command: j.Reload.Command, Since: j.Reload.Began}
+	return &Reloading{Command: pendingCommand(j)[0], Since: j.Reload.Began}
+}
+
+// pendingCommand returns the argv of a postponed installation's reload command, or nil.
+func pendingCommand(j *record.Journal) []string {
+	if j == nil || j.Reload == nil {
+		return nil
+	}
+	return strings.Split(j.Reload.Command, "\x00")
 }
 
 // unverifiedFile is the name of the file in the store that lists the unverified certificates of the

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 )
 
@@ -55,7 +56,7 @@ func (i *Installer) RestartDownServices(ctx context.Context, items []Item) (errs
 		}
 		for _, svc := range hs.services {
 			if err := restartIfDown(ctx, hs, svc); err != nil {
-				errs = append(errs, fmt.Errorf("%s did not start again: %w", svc.controller.Name(), err))
+				errs = append(errs, fmt.Errorf("%s did not start again: %w", svc.label(), err))
 			}
 		}
 		// Keep the journal if a service is still down. Also keep it if it lists no services as
@@ -81,6 +82,9 @@ func restartIfDown(ctx context.Context, hs *hostState, svc *managedService) erro
 	}
 	if err != nil {
 		return err
+	}
+	if svc.isReloadOnly() && svc.address != "" { // only the port shows whether such a service is back
+		return probe.CheckListening(ctx, svc.address)
 	}
 	return checkStaysUp(ctx, svc)
 }

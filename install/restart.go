@@ -52,7 +52,8 @@ func (hs *hostState) staysStopped(svc *managedService) bool {
 	case svc.hasStartCommand() || hs.mustStart(svc):
 		return false
 	case status.Activity == service.Unknown:
-		return svc.initialState.portClosed // omen-agent can reload such a service, but not start it
+		// omen-agent cannot start such a service, but the reload command that left it down may do so.
+		return svc.initialState.portClosed && !slices.Contains(downServices(hs), svc.profile.Name)
 	case status.Activity == service.Failed && status.Enabled:
 		return false
 	}
@@ -63,6 +64,14 @@ func (hs *hostState) staysStopped(svc *managedService) bool {
 // restarted. It reports whether it acted on the service. It returns an unverified entry if the
 // service was not seen to serve the certificate, but no rollback is needed.
 func restartService(ctx context.Context, hs *hostState, c *change, svc *managedService) (restarted bool, unverified *UnverifiedCertificate, err error) {
+	if isResumed := slices.Contains(c.restarted, svc); isResumed && isLeftDown(ctx, svc) {
+		// The reload command has stopped the unit, and not the operator.
+		if err := svc.reload.Outcome(ctx, hs.config.Root); err != nil {
+			return true, nil, err
+		}
+		unverified, err = awaitNewCertificate(ctx, hs, c.next, svc)
+		return true, unverified, err
+	}
 	switch {
 	case hs.staysStopped(svc) || stoppedSinceObserved(ctx, svc):
 		return false, unverifiedNotRunning(hs, svc), nil

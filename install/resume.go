@@ -32,17 +32,27 @@ func (d *Delivery) postpone(hs *hostState, c *change, err error) error {
 	}
 	d.Reloading = &Reloading{Command: unfinished.Command, Since: unfinished.Since}
 	hs.config.Log.Info("a reload command is still running; the certificate will be checked when it finishes", "command", unfinished.Command, "set", hs.config.Set.Name)
-	return recordPendingReload(hs, c, c.restarted[len(c.restarted)-1], *d.Reloading)
+	return recordPendingReload(hs, c, c.restarted[len(c.restarted)-1], unfinished.Since)
 }
 
-// AwaitReload waits until none of the items' reload commands is running, or until ctx is done.
+// AwaitReload waits until no reload command of the certificate set is running, or until ctx is done.
 func (i *Installer) AwaitReload(ctx context.Context, items []Item) error {
 	return awaitReload(ctx, i.config(), items, math.MaxInt64)
 }
 
+// awaitReload also waits for the command in the journal, because the process that started that command may
+// have had other settings.
 func awaitReload(ctx context.Context, cfg installerConfig, items []Item, timeout time.Duration) error {
+	j, err := peekJournal(cfg)
+	if err != nil {
+		return err
+	}
+	commands := [][]string{pendingCommand(j)}
 	for _, item := range items {
-		if err := (service.Reload{Command: item.Service.Reload}).Await(ctx, cfg.Root, timeout); err != nil {
+		commands = append(commands, item.Service.Reload)
+	}
+	for _, command := range commands {
+		if err := (service.Reload{Command: command}).Await(ctx, cfg.Root, timeout); err != nil {
 			return err
 		}
 	}
@@ -96,8 +106,12 @@ func resume(ctx context.Context, hs *hostState, items []Item, progress func(Stag
 	return d, nil
 }
 
-func observationFromJournal(recorded record.ServiceState) serviceObservation {
+func observationFromJournal(svc *managedService, recorded record.ServiceState) serviceObservation {
 	o := serviceObservation{status: service.Status{Activity: service.Activity(recorded.Activity)}, portClosed: recorded.Silent}
+	o.hookUnitRan = svc.hookUnit != nil && o.status.Activity == service.Running
+	if svc.isReloadOnly() { // the recorded activity is that of the profile's unit
+		o.status.Activity = service.Unknown
+	}
 	if leaf, err := x509.ParseCertificate(recorded.Leaf); err == nil {
 		o.leaf = leaf
 		o.servedInstalled = recorded.Served

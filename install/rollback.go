@@ -26,6 +26,10 @@ func (c *change) rollBack(ctx context.Context, hs *hostState) error {
 		err = hs.config.addDiskHint(switchToEarlierGeneration(hs, c, verified, c.journal))
 	}
 	if err != nil {
+		for _, svc := range c.restarted { // the new files stay, and may work
+			startErr := startIfLeftDown(ctx, hs, svc)
+			err = errors.Join(err, startErr)
+		}
 		return fmt.Errorf("roll back: %w", err)
 	}
 	hs.config.Log.Warn("rolled back", "generation", verified.number, "from", c.next.number)
@@ -135,11 +139,11 @@ func restoreServices(ctx context.Context, hs *hostState, c *change, verified sna
 	for _, svc := range c.restarted {
 		switch err := restoreService(ctx, hs, c, svc, verified); {
 		case probe.Classify(err) == probe.WrongCertificate:
-			err = fmt.Errorf("roll back: %s has not loaded its previous certificate: %w", svc.controller.Name(), err)
+			err = fmt.Errorf("roll back: %s has not loaded its previous certificate: %w", svc.label(), err)
 			errs = errors.Join(errs, err)
 		case err != nil:
 			remaining.Services = append(remaining.Services, svc.profile.Name)
-			err = fmt.Errorf("roll back: %s did not start again: %w", svc.controller.Name(), err)
+			err = fmt.Errorf("roll back: %s did not start again: %w", svc.label(), err)
 			errs = errors.Join(errs, err)
 		}
 	}
@@ -166,7 +170,13 @@ func restoreService(ctx context.Context, hs *hostState, c *change, svc *managedS
 		act = func(ctx context.Context) error { return svc.controller.Reload(ctx, svc.reload) }
 	}
 	err := runServiceAction(ctx, hs.config, svc, act, verified.managed && svc.initialState.wasRunning())
-	if err != nil && useReload && !isReloadUnfinished(err) && svc.controller.Alive(ctx) == nil {
+	if isReloadUnfinished(err) {
+		return err
+	}
+	if err := startIfLeftDown(ctx, hs, svc); err != nil {
+		return err
+	}
+	if err != nil && useReload && svc.controller.Alive(ctx) == nil {
 		// The reload failed, but the service is still running. The checks below determine whether
 		// it was restored.
 		err = nil

@@ -24,17 +24,19 @@ type managedService struct {
 	members         []*member // all certificates that the service reads
 	profile         keylime.Profile
 	controller      service.Controller
-	address         string         // probe address; empty if the service cannot be probed
-	action          string         // ActRestart, ActReload or ActNone; empty for Keylime
-	reload          service.Reload // reload command or signal
-	usesCredentials bool           // whether systemd passes the files with LoadCredential=
-	runAs           string         // user from Keylime's run_as setting, if any
+	hookUnit        service.Controller // see findHookUnit; may be controller itself
+	address         string             // probe address; empty if the service cannot be probed
+	action          string             // ActRestart, ActReload or ActNone; empty for Keylime
+	reload          service.Reload     // reload command or signal
+	usesCredentials bool               // whether systemd passes the files with LoadCredential=
+	runAs           string             // user from Keylime's run_as setting, if any
 	initialState    serviceObservation
 }
 
 // serviceObservation is the state of a service before the installation changed anything.
 type serviceObservation struct {
 	status          service.Status
+	hookUnitRan     bool              // whether the service has a hookUnit that was running
 	portClosed      bool              // whether the service's port refused connections
 	portTaken       bool              // whether another process had the port of a stopped Keylime unit
 	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
@@ -61,6 +63,9 @@ func findService(ctx context.Context, cfg installerConfig, m *member) (svc *mana
 		svc.action = configured.Action
 		svc.reload = spec.Reload
 		svc.controller, err = service.Find(ctx, spec)
+		if err == nil {
+			svc.hookUnit = findHookUnit(ctx, cfg, m.item, svc.controller)
+		}
 	}
 	return svc, addUserHint(err)
 }
@@ -119,6 +124,7 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 	if o.status, err = service.StatusOf(ctx, svc.controller); err != nil {
 		hs.config.Log.Warn("cannot tell whether a service is running", "service", svc.controller.Name(), "error", err)
 	}
+	o.hookUnitRan = svc.hookUnit != nil && svc.hookUnit.Alive(ctx) == nil
 	if svc.address != "" && o.wasStopped() && svc.isKeylimeUnit() {
 		o.portTaken, _ = service.HasListener(probe.Port(svc.address)) // an error only omits a hint
 	}
@@ -178,10 +184,34 @@ func (svc *managedService) hasStartCommand() bool {
 	return ok
 }
 
+// isReloadOnly reports whether something other than omen-agent starts and stops the service.
+func (svc *managedService) isReloadOnly() bool {
+	_, ok := svc.controller.(*service.ReloadOnly)
+	return ok
+}
+
+// label names the service in an error. The controller's name may be that of a reload command.
+func (svc *managedService) label() string {
+	switch {
+	case svc.initialState.hookUnitRan:
+		return svc.hookUnit.Name()
+	case svc.isReloadOnly():
+		return "the service of " + svc.certName
+	}
+	return svc.controller.Name()
+}
+
+func (svc *managedService) close() {
+	svc.controller.Close()
+	if svc.hookUnit != nil && svc.isReloadOnly() {
+		svc.hookUnit.Close()
+	}
+}
+
 // id returns a string that identifies the service on this host. It is the controller's name, or the
 // full reload command for a service that can only be reloaded.
 func (svc *managedService) id() string {
-	if _, reloadOnly := svc.controller.(*service.ReloadOnly); reloadOnly && len(svc.reload.Command) > 0 {
+	if svc.isReloadOnly() && len(svc.reload.Command) > 0 {
 		return strings.Join(svc.reload.Command, " ")
 	}
 	return svc.controller.Name()

@@ -38,6 +38,9 @@ const (
 // failed probe is an error only if it is a regression from before the change. Otherwise the
 // certificate is returned as unverified.
 func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc *managedService) (*UnverifiedCertificate, error) {
+	if err := checkNotLeftDown(ctx, svc); err != nil {
+		return nil, err
+	}
 	if !svc.isGeneral() || svc.address == "" || !next.hasManagedCert(svc.certName) {
 		return nil, nil
 	}

@@ -42,7 +42,7 @@ type Journal struct {
 // Reload describes a reload command that was still running when its installation released the lock.
 // After the command has exited, the agent finishes the installation or its rollback.
 type Reload struct {
-	Command string       `json:"command"`
+	Command string       `json:"command"` // the program, and any recorded arguments, separated by NUL
 	Began   time.Time    `json:"began"`
 	Was     int          `json:"was"`   // generation that was current before the installation, or None
 	Fresh   bool         `json:"fresh"` // whether the generation being installed is newly written

@@ -149,8 +149,8 @@ func newInstallItem(c *config.Certificate, roots []*x509.Certificate) install.It
 	item := install.Item{
 		Name: c.Name, Profile: c.Profile, Usage: x509.ExtKeyUsageServerAuth, Mode: keylime.Mode(c.Mode), Agents: c.Agents, AgentVersion: c.AgentVersion,
 		CA: issuer.EncodeCertificates(roots), Service: install.Service(c.Service), Advice: c.SetupHint(), KnownReader: c.IsBuiltIn(),
-		OtherUnits: c.OtherUnits(),
-		Output:     install.Output{PEM: c.BundleFile, SPIFFE: c.SPIFFEBundleFile},
+		OtherUnits: c.OtherUnits(), ProfileUnit: c.BootUnit(),
+		Output: install.Output{PEM: c.BundleFile, SPIFFE: c.SPIFFEBundleFile},
 		Files: install.Files{
 			Certificate: f.Certificate, Key: f.Key, Combined: f.Combined, Leaf: f.Leaf, Intermediates: f.Intermediates,
 			CA: f.CA, PKCS12: f.PKCS12, PasswordFile: f.PasswordFile, Owner: f.Owner, KeyMode: f.Mode(),

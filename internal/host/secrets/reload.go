@@ -132,8 +132,10 @@ func (m *Manager) updateIfPending(ctx context.Context, name string, since servic
 func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc service.Controller, p deliveryProgress) (bool, error) {
 	status, err := serviceStatus(ctx, svc)
 	switch {
-	case err != nil || status.Activity == service.Stopped:
+	case err != nil:
 		return false, err
+	case status.Activity == service.Stopped:
+		return m.hasCommandFailedSince(ctx, secret, p)
 	case status.Activity == service.Failed:
 		return status.Enabled || m.Agent.LoadState().Secrets[secret.Name].Service != nil, nil
 	case p.AccessOnly:
@@ -141,6 +143,19 @@ func (m *Manager) needsReload(ctx context.Context, secret *config.Secret, svc se
 	}
 	started, err := svc.Started(ctx, p.PendingSince)
 	return !started, err
+}
+
+// hasCommandFailedSince reports whether a reload command has failed after omen-agent stopped waiting for it.
+// Such a command may have stopped the unit. It returns an error while the command is still running.
+func (m *Manager) hasCommandFailedSince(ctx context.Context, secret *config.Secret, p deliveryProgress) (bool, error) {
+	if p.ReloadStartedFor == 0 {
+		return false, nil
+	}
+	command := service.Reload{Command: secret.Service.Reload}
+	if err := command.Await(ctx, m.Root, 0); err != nil {
+		return false, err
+	}
+	return errors.As(command.Outcome(ctx, m.Root), new(*service.ReloadError)), nil
 }
 
 // runServiceAction reloads or restarts a service as configured, and checks that it keeps running.
@@ -173,7 +188,22 @@ func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service
 	if err := m.updateIfPending(ctx, secret.Name, p.PendingSince, func(p *deliveryProgress) { p.ReloadStartedFor = p.PendingSince }); err != nil {
 		return err
 	}
-	return svc.Reload(ctx, command)
+	err := svc.Reload(ctx, command)
+	if !command.IsZero() && errors.As(err, new(*service.ReloadError)) {
+		startErr := startIfStopped(ctx, svc)
+		return errors.Join(err, startErr)
+	}
+	return err
+}
+
+// startIfStopped starts a unit that a failed reload command has stopped. The next attempt would take that
+// for the operator's decision.
+func startIfStopped(ctx context.Context, svc service.Controller) error {
+	status, err := service.StatusOf(ctx, svc)
+	if err != nil || status.Activity != service.Stopped {
+		return err
+	}
+	return svc.Restart(ctx)
 }
 
 // checkStillRunning returns an error if a unit fails or restarts right after its reload.

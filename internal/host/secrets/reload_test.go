@@ -23,10 +23,10 @@ import (
 // A fakeService reports a fixed status, and records what it is asked to do.
 type fakeService struct {
 	service.Untouched
-	activity                         service.Activity
-	enabled, hasStarted              bool
-	statusErr, startedErr, actionErr error
-	action                           string
+	activity                           service.Activity
+	enabled, hasStarted, stopsAtReload bool
+	statusErr, startedErr, actionErr   error
+	action                             string
 }
 
 func (s *fakeService) Status(context.Context) (service.Status, error) {
@@ -44,6 +44,9 @@ func (s *fakeService) Restart(context.Context) error {
 
 func (s *fakeService) Reload(context.Context, service.Reload) error {
 	s.action += config.ActionReload
+	if s.stopsAtReload {
+		s.activity = service.Stopped
+	}
 	return s.actionErr
 }
 
@@ -180,5 +183,47 @@ func TestReloadWaitsOnlyForCommandOfOlderValue(t *testing.T) {
 	must.OK(t, f.ReloadServices(t.Context()))
 	if starts := must.Get(os.ReadFile(f.Root + "/starts"))(t); len(starts) != 2 {
 		t.Errorf("the command ran %d times for two values", len(starts))
+	}
+}
+
+func TestUnitThatFailedCommandStoppedIsStarted(t *testing.T) {
+	for stops, want := range map[bool]string{true: "reloadrestart", false: "reload"} {
+		f := changes{withProgress(deliveryProgress{PendingSince: 1})}.newFixture(t)
+		f.secret.Service.Action = config.ActionReload
+		f.secret.Service.Reload = []string{"/bin/false"}
+		svc := &fakeService{activity: service.Running, stopsAtReload: stops, actionErr: &service.ReloadError{Err: os.ErrInvalid}}
+		if err := f.reloadIfPending(t.Context(), f.secret, svc); err == nil || svc.action != want {
+			t.Errorf("stops: %t: got the actions %q and the error %v", stops, svc.action, err)
+		}
+	}
+}
+
+func TestUnitThatSlowCommandStoppedStaysPending(t *testing.T) {
+	progress := deliveryProgress{PendingSince: 1, ReloadStartedFor: 1}
+	f := changes{withProgress(progress)}.newFixture(t)
+	flag := t.TempDir() + "/flag"
+	command := service.Reload{Command: []string{"/bin/sh", "-c", `touch "$0"; while [ -e "$0" ]; do sleep 0.05; done; false`, flag}}
+	f.secret.Service.Reload = command.Command
+	runner := must.Get(service.Find(t.Context(), service.Spec{Root: f.Root, Reload: command}))(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- runner.Reload(ctx, command) }()
+	wait.For(t, time.Minute, "the command to start", func() bool {
+		_, err := os.Stat(flag)
+		return err == nil
+	})
+	cancel()
+	<-done
+
+	stopped := &fakeService{activity: service.Stopped}
+	if _, err := f.needsReload(t.Context(), f.secret, stopped, progress); !errors.As(err, new(*service.UnfinishedError)) {
+		t.Errorf("while the command runs: %v", err)
+	}
+	must.OK(t, os.Remove(flag))
+	must.OK(t, command.Await(t.Context(), f.Root, time.Minute))
+	for _, want := range []bool{true, false} { // a later stop is the operator's
+		if got := must.Get(f.needsReload(t.Context(), f.secret, stopped, progress))(t); got != want {
+			t.Errorf("starts the unit: %t, want %t", got, want)
+		}
 	}
 }
