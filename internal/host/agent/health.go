@@ -64,7 +64,7 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 	f := new(facts)
 	s.observePorts(ctx, f, probeSet)
 	for _, c := range s.Certificates {
-		f.observeUnit(ctx, c.Name, UnitOf(c.Config))
+		f.observeUnit(ctx, c.Name, UnitOf(c.Config), c.Config.Service.Unit == "")
 	}
 	a.observeSecrets(ctx, f)
 	if a.LocalChecks != nil {
@@ -82,7 +82,7 @@ func (a *Agent) observeSecrets(ctx context.Context, f *facts) {
 	}
 	for _, secret := range a.config.Secrets {
 		setMapEntry(&f.copyErrs, secret.Name, a.secrets().CheckCopy(secret.Name))
-		f.observeUnit(ctx, secretKey(secret.Name), secret.Service.Unit)
+		f.observeUnit(ctx, secretKey(secret.Name), secret.Service.Unit, false)
 	}
 }
 
@@ -135,11 +135,12 @@ func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
 }
 
 // observeUnit adds the state of a systemd unit to the facts of a service. unit may be empty.
-func (f *facts) observeUnit(ctx context.Context, key, unit string) {
+func (f *facts) observeUnit(ctx context.Context, key, unit string, isGuessed bool) {
 	if unit == "" {
 		return
 	}
 	svc := f.services[key]
+	svc.isUnitGuessed = isGuessed
 	states, err := service.States(ctx, []string{unit})
 	if err != nil {
 		svc.isIncomplete = true

@@ -3,6 +3,8 @@
 package agent
 
 import (
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,6 +23,8 @@ type serviceFacts struct {
 	probe        *install.Finding // nil if the service was not probed
 	unit         service.State    // zero if the service has no unit, or systemd is not running
 	isIncomplete bool             // the probe could not run, or the unit could not be read
+	// isUnitGuessed is true if no setting names the unit, so the service may run in another way.
+	isUnitGuessed bool
 	// settling is true while the daemon gives a service time to start, or to present its certificate.
 	settling bool
 }
@@ -42,6 +46,8 @@ func (f serviceFacts) state(now time.Time) (state observed.State, reason string)
 		return observed.InUse, f.probe.Warning
 	case f.isIncomplete: // facts.unknown has the reason
 		return observed.Unknown, ""
+	case f.unit.Load == "not-found" && !f.isUnitGuessed:
+		return observed.Unknown, "the unit " + f.unit.Name + " does not exist; correct service.unit"
 	case IsStopped(f.unit): // perhaps a job between two runs
 		return observed.Stopped, ""
 	}
@@ -94,12 +100,14 @@ func (s *State) assessService(c *Certificate, f serviceFacts) {
 	state, reason := f.state(s.Time)
 	kind := AlarmNotServed
 	level := alarm.Warning
-	switch {
+	switch reload := s.pendingReload(c.Name); {
+	case reload != nil && isExcused(*reload, f, s.Time):
+		state = observed.Installed
+		level = alarm.Info
+	case reload != nil:
+		state, reason = blameReload(*reload, state, reason)
 	case state == observed.Stopped:
 		kind = AlarmStopped
-		level = alarm.Info
-	case s.isReloadRunning(*c): // the service is about to load its certificate
-		state = observed.Installed
 		level = alarm.Info
 	}
 	if c.Serial != "" {
@@ -110,10 +118,44 @@ func (s *State) assessService(c *Certificate, f serviceFacts) {
 	}
 }
 
-func (s *State) isReloadRunning(c Certificate) bool {
-	return slices.ContainsFunc(s.Sets, func(set SetState) bool {
-		return set.Reloading != nil && !set.ReloadEnded && slices.Contains(set.set.names(), c.Name)
-	})
+// pendingReload returns the reload command that the named certificate is waiting for, or nil. Only a
+// certificate that is a set of its own can have such a command.
+func (s *State) pendingReload(name string) *Reloading {
+	if i := slices.IndexFunc(s.Reloading, func(r Reloading) bool { return r.Certificate == name }); i >= 0 {
+		return &s.Reloading[i]
+	}
+	return nil
+}
+
+// reloadGracePeriod is how long a running reload command excuses the state of its service.
+const reloadGracePeriod = 5 * time.Minute
+
+// isExcused reports whether a service can still be expected to load its new certificate in time.
+func isExcused(reload Reloading, f serviceFacts, now time.Time) bool {
+	if reload.Ended || f.presentsExpired() {
+		return false
+	}
+	return now.Sub(reload.Since).Abs() < reloadGracePeriod
+}
+
+func (f serviceFacts) presentsExpired() bool {
+	if f.probe == nil {
+		return false
+	}
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](f.probe.Err)
+	return ok && invalid.Reason == x509.Expired
+}
+
+// blameReload corrects the state and the reason of a service whose reload command no longer excuses it.
+func blameReload(reload Reloading, state observed.State, reason string) (observed.State, string) {
+	if state == observed.Stopped { // omen-agent runs no command for a service that the operator has stopped
+		state = observed.NotInUse
+		reason = "the service has stopped since its reload command began"
+	}
+	if reload.Ended || state == observed.InUse {
+		return state, reason
+	}
+	return state, joinHints(fmt.Sprintf("the reload command %s has been running since %s", reload.Command, termsafe.Time(reload.Since)), reason)
 }
 
 func (s *State) assessSecretServices(f *facts) {

@@ -3,9 +3,12 @@
 package agent
 
 import (
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -47,6 +50,8 @@ func TestServiceRule(t *testing.T) {
 		"other listener":   {serviceFacts{probe: &install.Finding{Err: io.EOF}, unit: unit("inactive")}, observed.NotInUse, AlarmNotServed},
 		"settling":         {serviceFacts{unit: unit("failed"), settling: true}, observed.Failed, ""},
 		"idle client":      {serviceFacts{unit: unit("inactive")}, observed.Stopped, ""},
+		"vanished unit":    {serviceFacts{unit: service.State{Load: "not-found", Active: "inactive"}}, observed.Unknown, AlarmNotServed},
+		"guessed unit":     {serviceFacts{unit: service.State{Load: "not-found", Active: "inactive"}, isUnitGuessed: true}, observed.Installed, ""},
 		"not observed":     {serviceFacts{isIncomplete: true}, observed.Unknown, ""},
 		"waits to restart": {serviceFacts{unit: waiting("web.service", "exit-code")}, observed.Restarting, AlarmNotServed},
 		"periodic job":     {serviceFacts{unit: waiting("web.service", "success")}, observed.Installed, ""},
@@ -71,6 +76,37 @@ func TestServiceRule(t *testing.T) {
 		s.assessSecretServices(&facts{services: map[string]serviceFacts{secretKey("db"): tc.facts}})
 		if got := s.secretReportEntries()[0].Observed; got != string(tc.state) || hasAlarm(s.Status, AlarmSecret) != isFault {
 			t.Errorf("%s: the secret is %s, with the alarms %v", name, got, s.Alarms)
+		}
+	}
+}
+
+func TestReloadExcusesServiceForLimitedTime(t *testing.T) {
+	old := serviceFacts{probe: &install.Finding{Err: io.EOF}}
+	expired := serviceFacts{probe: &install.Finding{Err: x509.CertificateInvalidError{Reason: x509.Expired}}}
+	stopped := serviceFacts{probe: &install.Finding{Err: syscall.ECONNREFUSED}, unit: service.State{Active: "inactive"}}
+	for name, tc := range map[string]struct {
+		facts       serviceFacts
+		age         time.Duration
+		hasEnded    bool
+		want        observed.State
+		wantWarning string
+	}{
+		"recent":           {facts: old, want: observed.Installed},
+		"recent, stopped":  {facts: stopped, want: observed.Installed},
+		"recent, expired":  {facts: expired, want: observed.NotInUse, wantWarning: "/hook"},
+		"overdue":          {facts: old, age: reloadGracePeriod, want: observed.NotInUse, wantWarning: "/hook"},
+		"overdue, stopped": {facts: stopped, age: reloadGracePeriod, want: observed.NotInUse, wantWarning: "/hook"},
+		"overdue, no port": {age: reloadGracePeriod, want: observed.Installed, wantWarning: "/hook"},
+		"overdue, in use":  {facts: serviceFacts{probe: new(install.Finding)}, age: time.Hour, want: observed.InUse},
+		"ended, stopped":   {facts: stopped, hasEnded: true, want: observed.NotInUse, wantWarning: "has stopped"},
+		"ended, no port":   {hasEnded: true, want: observed.Installed},
+	} {
+		s := &State{Time: time.Now(), Status: new(Status)}
+		s.Reloading = []Reloading{{Certificate: "web", Reloading: install.Reloading{Command: "/hook", Since: s.Time.Add(-tc.age)}, Ended: tc.hasEnded}}
+		c := Certificate{Certificate: install.Certificate{Name: "web", Serial: "01"}}
+		s.assessService(&c, tc.facts)
+		if c.Observed != tc.want || (s.Level == alarm.Warning) != (tc.wantWarning != "") || !strings.Contains(fmt.Sprint(s.Alarms), tc.wantWarning) {
+			t.Errorf("%s: the certificate is %s, with the alarms %v", name, c.Observed, s.Alarms)
 		}
 	}
 }
