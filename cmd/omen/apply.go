@@ -65,7 +65,11 @@ func (c *applyCommand) Run(s *session) error {
 			_ = termcolor.PrintJSONOrTable(s.stdout, false, r, printHostResult) // a closed stdout must not stop the rollout
 		}
 	}
-	r.OnProgress = func(p rollout.Progress) { printProgress(s.stderr, p) }
+	r.OnProgress = func(p rollout.Progress) {
+		s.progressMu.Lock()
+		defer s.progressMu.Unlock()
+		printProgress(s.stderr, p)
+	}
 	plan, diff := rollout.Apply(bao, r)
 	output.Warnings = diff.Warnings
 	if plan.Err() != nil {
@@ -119,7 +123,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()
 	r.OnlyHosts = c.Hosts
-	r.Runner = &remote.Client{Packages: packages}
+	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait}
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {
 		r.Options.Version = packages[0].Version
@@ -216,6 +220,13 @@ func printProgress(w io.Writer, p rollout.Progress) {
 	default:
 		termsafe.Fprintf(w, "Updating %s over SSH (%s)...\n", p.Diff.Host, p.Diff.SSH)
 	}
+}
+
+// printWait names the service or reload command that keeps a host from finishing.
+func (s *session) printWait(host, name string) {
+	s.progressMu.Lock()
+	defer s.progressMu.Unlock()
+	termsafe.Fprintf(s.stderr, "%s is waiting for %s...\n", host, name)
 }
 
 // applyOutput is the JSON output of "omen apply".

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"io"
+	"sync"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -78,6 +79,8 @@ type session struct {
 	connectedFile string            // fleet file of the client for OpenBao; "" if the command has no client
 	fleetText     map[string][]byte // cached fleet file, keyed by its path
 	fileNamespace *fleet.Namespace  // set if the namespace in use comes only from the fleet file
+
+	progressMu sync.Mutex // serializes the progress messages of several hosts
 }
 
 // showResult prints value as JSON if --output is json, and with printText otherwise.

@@ -44,7 +44,7 @@ func (c *renewCommand) Run(s *session) error {
 	if err := checkHostsListed(file, c.Hosts); err != nil {
 		return err
 	}
-	client := new(remote.Client)
+	client := &remote.Client{OnWait: s.printWait}
 	var results []renewResult
 	var failed []string
 	for _, name := range fleet.Union(nil, c.Hosts...) {
@@ -90,7 +90,7 @@ func (f renewFlags) runPlanAndRenew(s *session, p *plan.Plan, yes bool, names []
 	if err := s.runPlan(p, yes); err != nil || p.Done == 0 {
 		return err
 	}
-	client := new(remote.Client)
+	client := &remote.Client{OnWait: s.printWait}
 	for i, err := range openbao.ParallelMap(hosts, func(h *fleet.Host) error { return renewUnlessPaused(s.ctx, client, h) }) {
 		if name := hosts[i].Name; err != nil {
 			termsafe.Fprintf(s.stderr, "note: %s has not renewed: %s. To check and repair it, run: %s\n", name, err, termsafe.Command("omen", "apply", name))

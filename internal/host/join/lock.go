@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -42,6 +43,7 @@ func (d *configDir) lock(ctx context.Context, timeout time.Duration) error {
 		}
 		if attempt == 0 {
 			d.log.Info("another omen-agent join is running on this host; waiting for it", "lock", path)
+			d.logRunningReloads()
 		}
 		select {
 		case <-ctx.Done():
@@ -50,6 +52,16 @@ func (d *configDir) lock(ctx context.Context, timeout time.Duration) error {
 			return errhint.Errorf("wait for the other join to finish, or stop it. Then run the same command again",
 				"another omen-agent join still holds the lock %s after %s", path, timeout)
 		case <-time.After(lockPollInterval):
+		}
+	}
+}
+
+// logRunningReloads names the reload commands that may be holding up another join.
+func (d *configDir) logRunningReloads() {
+	sets, _ := new(install.Installer).Sets() // an error only omits the message
+	for _, set := range sets {
+		if reload := (&install.Installer{Set: set}).Reloading(); reload != nil {
+			d.log.Info("waiting for the reload command of an earlier join", "command", reload.Command, "since", reload.Since)
 		}
 	}
 }

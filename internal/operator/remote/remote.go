@@ -29,6 +29,9 @@ import (
 // Client runs omen-agent on hosts, using the ssh configuration of the current user.
 type Client struct {
 	Packages []*Package // packages from which omen-agent is installed; may be empty
+	// OnWait receives the name of a slow service or reload command that a host is waiting for. It may be
+	// nil, and must be safe for concurrent use.
+	OnWait func(host, name string)
 
 	failedHost atomic.Pointer[string] // first host whose upgrade failed
 	runners    sync.Map               // maps fleet.SSHTarget to *hostRunner

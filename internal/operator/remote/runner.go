@@ -22,6 +22,7 @@ import (
 type hostRunner struct {
 	target fleet.SSHTarget
 	local  bool
+	onWait func(name string) // may be nil
 
 	requireTTY atomic.Bool // set once sudo has demanded a terminal
 }
@@ -33,7 +34,11 @@ func newHostRunner(h *fleet.Host) *hostRunner {
 // runnerFor returns the cached runner for h, which remembers from earlier commands whether sudo
 // needs a terminal.
 func (c *Client) runnerFor(h *fleet.Host) *hostRunner {
-	runner, _ := c.runners.LoadOrStore(h.SSH, newHostRunner(h))
+	created := newHostRunner(h)
+	if c.OnWait != nil {
+		created.onWait = func(name string) { c.OnWait(h.Name, name) }
+	}
+	runner, _ := c.runners.LoadOrStore(h.SSH, created)
 	return runner.(*hostRunner)
 }
 
@@ -82,6 +87,9 @@ func (runner *hostRunner) runOnce(ctx context.Context, input io.Reader, args []s
 	cmd.Stdin = input
 	cmd.Stdout = stdout
 	cmd.Stderr = stderr
+	if runner.onWait != nil {
+		cmd.Stderr = io.MultiWriter(stderr, &waitWatcher{onWait: runner.onWait})
+	}
 	err := cmd.Run()
 	exitErr, exited := errors.AsType[*exec.ExitError](err)
 	switch {
