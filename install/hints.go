@@ -47,12 +47,20 @@ var errStillStarting = fmt.Errorf("it is still starting after %s", settleTimeout
 
 // unverifiedStartFailed returns the [UnverifiedCertificate] for a previously stopped service that
 // failed to start with the new certificate.
-func unverifiedStartFailed(ctx context.Context, svc *managedService, err error) *UnverifiedCertificate {
+func unverifiedStartFailed(ctx context.Context, hs *hostState, svc *managedService, err error) *UnverifiedCertificate {
 	if errors.Is(context.Cause(ctx), errStillStarting) {
 		err = errStillStarting
 	}
 	reason := fmt.Sprintf("%s was not running, and did not start with the new certificate: %v", svc.controller.Name(), err)
-	return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: errhint.Of(err)}
+	hint := errhint.Of(err)
+	switch {
+	case svc.initialState.portTaken:
+		port := probe.Port(svc.address)
+		reason += fmt.Sprintf("; port %d is taken by %s", port, service.DescribeListener(port))
+	case !hs.current.hasManagedCert(svc.certName): // the service may not be configured yet
+		hint = strings.TrimSpace(hint + "\n" + hs.generalMember.item.Advice)
+	}
+	return &UnverifiedCertificate{Certificate: svc.certName, Reason: reason, Remedy: hint}
 }
 
 // unverifiedNotServed returns the [UnverifiedCertificate] for a service that fails its probe, if
@@ -98,10 +106,23 @@ func unverifiedNoProbe(item Item) UnverifiedCertificate {
 // ownerHint is shown when a key's owner defaulted to root because the service's user is unknown.
 const ownerHint = `the key is owned by root. If the program reads it as another user, set owner = "USER" in [certificate.files]`
 
+// mayLackKeyAccess reports whether the owner of the key was guessed, and no better explanation is known.
+func mayLackKeyAccess(hs *hostState) bool {
+	m := hs.generalMember
+	if m == nil || !m.owner.guessed {
+		return false
+	}
+	if m.service == nil {
+		return true
+	}
+	before := m.service.initialState
+	return !before.portTaken && !before.servedInstalled
+}
+
 // logUnverified logs a warning about an unverified certificate. It adds ownerHint if the key's
 // owner was guessed, and returns the updated entry.
 func logUnverified(hs *hostState, unverified UnverifiedCertificate) UnverifiedCertificate {
-	if hs.generalMember != nil && hs.generalMember.owner.guessed {
+	if mayLackKeyAccess(hs) {
 		unverified.Remedy = strings.TrimPrefix(unverified.Remedy+"\n"+ownerHint, "\n")
 	}
 	hs.config.Log.Warn("certificate is installed, but not verified", "certificate", unverified.Certificate, "reason", unverified.Reason, "hint", unverified.Remedy)
@@ -110,7 +131,7 @@ func logUnverified(hs *hostState, unverified UnverifiedCertificate) UnverifiedCe
 
 // addOwnerHint adds ownerHint to a service's error if the owner of its key was guessed.
 func addOwnerHint(hs *hostState, err error) error {
-	if hs.generalMember == nil || !hs.generalMember.owner.guessed {
+	if !mayLackKeyAccess(hs) {
 		return err
 	}
 	return &errhint.Error{Err: err, Hint: strings.TrimPrefix(errhint.Of(err)+"; "+ownerHint, "; ")}
@@ -130,8 +151,7 @@ func addTimeoutHint(set Set, svc *managedService, err error) error {
 		hint += otherwise + " and needs more time, make " + svc.reload.Command[0] + " wait until the service uses the new certificate"
 	case outcome == probe.NotListening:
 		hint = "set probe" + table + " to the address where the service listens"
-	case svc.action == ActReload:
-		hint += otherwise + `, but not on a reload, set action = "restart"` + table
+	case svc.action == ActReload: // a service that has rejected its configuration would not survive a restart
 	case svc.action == ActNone:
 		hint += otherwise + ", specify how to reload the service by setting unit, reload or signal" + table
 	case isUnit:
@@ -158,6 +178,9 @@ func addLikelyCauses(hs *hostState, next snapshot, svc *managedService, err erro
 	}
 	if len(causes) == 0 || !next.managed {
 		return err
+	}
+	if hint := errhint.Of(err); hint != "" && errors.As(err, new(*service.ReloadError)) {
+		hints = append([]string{hint}, hints...)
 	}
 	return errhint.Errorf(strings.Join(hints, "; "), "%w (%s)", err, strings.Join(causes, "; "))
 }

@@ -104,7 +104,7 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	case errors.Is(err, service.ErrCanceled) && stoppedSinceObserved(ctx, svc):
 		return false, unverifiedNotRunning(hs, svc), nil
 	case err != nil && wasStopped:
-		return true, unverifiedStartFailed(ctx, svc, err), nil
+		return true, unverifiedStartFailed(ctx, hs, svc, err), nil
 	case err != nil && svc.isKeylimeUnit():
 		return true, nil, explainKeylimeFailure(ctx, svc, err)
 	case err != nil:

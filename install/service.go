@@ -38,7 +38,7 @@ type serviceObservation struct {
 	status          service.Status
 	hookUnitRan     bool              // whether the service has a hookUnit that was running
 	portClosed      bool              // whether the service's port refused connections
-	portTaken       bool              // whether another process had the port of a stopped Keylime unit
+	portTaken       bool              // whether another process had the port of a stopped service
 	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
 	servedInstalled bool              // whether the service presented the installed certificate
 	conflict        *startConflict    // why a stopped unit must not be started; nil if it may be
@@ -125,7 +125,7 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 		hs.config.Log.Warn("cannot tell whether a service is running", "service", svc.controller.Name(), "error", err)
 	}
 	o.hookUnitRan = svc.hookUnit != nil && svc.hookUnit.Alive(ctx) == nil
-	if svc.address != "" && o.wasStopped() && svc.isKeylimeUnit() {
+	if svc.address != "" && o.wasStopped() && !service.AwaitsConnection(ctx, svc.controller) {
 		o.portTaken, _ = service.HasListener(probe.Port(svc.address)) // an error only omits a hint
 	}
 	if o.wasStopped() && !o.status.Enabled && svc.isGeneral() && !svc.hasStartCommand() {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -132,5 +134,31 @@ func TestAgentIsNotRestartedWithoutRegistrar(t *testing.T) {
 			_, _, err = restartService(t.Context(), f.hs, f.change, f.svc)
 			serviceCase{wantErr: tc.wantRestartErr}.check(t, f, err)
 		})
+	}
+}
+
+func TestFailedStartNamesTakenPortAndGuessesNothing(t *testing.T) {
+	h := newTestHost(t)
+	f := newServiceFixture(t)
+	f.serve(t, h.webItem())
+	combined(stoppedBefore, exited)(f)
+	f.svc.initialState.portTaken = true
+	f.hs.generalMember.owner.guessed = true
+	_, err := awaitNewCertificate(t.Context(), f.hs, f.change.next, f.svc)
+	if !errors.Is(err, service.ErrNotRunning) {
+		t.Fatalf("got %v", err)
+	}
+	got := logUnverified(f.hs, *unverifiedStartFailed(t.Context(), f.hs, f.svc, err))
+	if !strings.Contains(got.Reason, "is taken by") || got.Remedy != "" {
+		t.Errorf("got %+v", got)
+	}
+}
+
+// A reload by signal succeeds even if the service then rejects its configuration.
+func TestReloadWithoutEffectSuggestsNoRestart(t *testing.T) {
+	f := newServiceFixture(t)
+	reloadable(f)
+	if hint := errhint.Of(addTimeoutHint(f.hs.config.Set, f.svc, new(probe.WrongLeafError))); strings.Contains(hint, "restart") {
+		t.Errorf("got %q", hint)
 	}
 }

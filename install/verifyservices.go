@@ -57,6 +57,11 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 		}
 		return servedErr
 	})
+	if err != nil && svc.initialState.wasStopped() {
+		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil {
+			return nil, aliveErr // the start has failed, whatever responds on the port
+		}
+	}
 	switch {
 	case err == nil && servedErr == nil:
 		return nil, nil

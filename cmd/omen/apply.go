@@ -299,9 +299,6 @@ func formatInstalledCertificate(cert remote.InstalledCertificate) string {
 	if cert.UnverifiedReason == "" {
 		return fmt.Sprintf("%s %s, expires %s", cert.CommonName, usageLabel(cert), termsafe.Time(cert.NotAfter))
 	}
-	if strings.Contains(cert.Hint, "\n") {
-		return "hint from the host: " + cert.Hint
-	}
 	label := "installed but not verified"
 	if slices.Contains([]observed.State{observed.Stopped, observed.Failed, observed.Restarting}, cert.Observed) {
 		label = cert.Observed.Label()

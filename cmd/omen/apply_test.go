@@ -40,7 +40,8 @@ func TestPrintHostResult(t *testing.T) {
 spire  verifier-client  verifier.test installed as a client certificate, expires 2026-12-19 15:17:00 UTC
 spire  registrar        registrar.test installed but not verified, expires 2026-12-19 15:17:00 UTC: it is not running
                         hint from the host: start it
-spire  nginx            hint from the host: add in its server { }:
+spire  nginx            www.test installed but not verified, expires 2026-12-19 15:17:00 UTC: nothing listens
+                        hint from the host: add in its server { }:
                         ssl_certificate a;
 web3  web3.test installed, expires 2026-12-19 15:17:00 UTC
 web4  to finish, run the join command on the host. To print that command, run: omen join-command nginx shop

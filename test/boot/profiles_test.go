@@ -348,7 +348,10 @@ func (r *deploymentRun) failAndFollowHint() {
 	if err == nil {
 		r.T.Fatal("the renewal did not fail")
 	}
-	for _, text := range append([]string{restart}, r.wantFailure...) {
+	if usesExecReload := r.profile == "caddy"; strings.Contains(output, restart) == usesExecReload {
+		r.T.Error("only the failure of a profile's own command may suggest a restart, and it must")
+	}
+	for _, text := range r.wantFailure {
 		if !strings.Contains(output, text) {
 			r.T.Errorf("the failure does not mention %s", text)
 		}

@@ -46,7 +46,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 
 	h.WriteFile("/root/fleet.toml", programsFleet)
 	output := h.mustRun("omen apply --yes")
-	wantLines(t, `bao  mosquitto  hint from the host: add these lines in a new file /etc/mosquitto/conf.d/omen.conf, then run "systemctl restart mosquitto.service":`, output)
+	wantLines(t, `hint from the host: add these lines in a new file /etc/mosquitto/conf.d/omen.conf, then run "systemctl restart mosquitto.service":`, output)
 	if !strings.Contains(output, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
 		t.Errorf("omen apply does not print the line to add:\n%s", output)
 	}
@@ -78,6 +78,6 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 		"       spire-client: add bao.example.test", h.mustRun("omen plan; [ $? = 10 ]"))
 	output = h.mustRun("omen apply --yes")
 	wantLines(t, "bao  shop          shop.example.test in use, expires 2026-12-19 15:17:04 UTC\n"+
-		"bao  spire-client  hint from the host: add these lines to SPIRE's agent.conf, then restart the SPIRE agent:", output)
+		"hint from the host: add these lines to SPIRE's agent.conf, then restart the SPIRE agent:", output)
 	wantLines(t, "nothing to do: OpenBao matches the fleet file", h.mustRun("omen plan"))
 }

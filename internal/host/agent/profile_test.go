@@ -78,10 +78,11 @@ func TestProfileHintOnlyForProfileErrors(t *testing.T) {
 	for _, tc := range []struct {
 		profile, extraTOML string
 		err                error
-		wantHint           string // "" if the error must be returned unchanged
+		wantHint           string // "" if the error must get no hint
 	}{
 		{"redis", "", reloadErr, `set action = "restart" in [certificate.service] of certificate redis`},
 		{"redis", "[certificate.service]\nreload = [\"/bin/false\"]", reloadErr, ""},
+		{"nginx", "", reloadErr, ""},
 		{"redis", "", errors.New("disk full"), ""},
 		{"caddy", "", new(probe.WrongLeafError), "--force"},
 		{"cockpit", "", new(probe.WrongLeafError), "sort after cockpit.crt"},

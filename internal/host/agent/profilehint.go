@@ -49,6 +49,11 @@ func (a *Agent) ExplainFinding(f install.Finding) error {
 
 // overrideHint returns a hint on how to override a profile's reload command in agent.toml.
 func overrideHint(cert *config.Certificate) string {
+	// A unit's own reload usually fails for an error in the service's configuration, which would also keep
+	// the service from starting.
+	if len(cert.Service.Reload) == 0 {
+		return ""
+	}
 	override := "set reload to your own command"
 	if cert.Service.Unit != "" {
 		override = `set action = "restart"`

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install/service"
@@ -39,8 +40,7 @@ func (a *Agent) Warnings() (warnings []string) {
 func (a *Agent) unrenewableCertWarnings(names map[string]roleNames) (warnings []string) {
 	orphans, err := a.orphanedSets()
 	for _, s := range orphans {
-		warnings = append(warnings, fmt.Sprintf(`set %s in %s is not renewed, because agent.toml has no [[certificate]] for it. Add the certificate again. `+
-			`Only if no service needs its files, and the other services may be interrupted, run "omen-agent uninstall" to remove all sets and then "omen-agent renew"`, s.name, s.dir))
+		warnings = append(warnings, fmt.Sprintf("set %s in %s is not renewed, because agent.toml has no [[certificate]] for it. %s", s.name, s.dir, a.orphanHint()))
 	}
 	if err != nil {
 		warnings = append(warnings, fmt.Sprintf("cannot read the installed certificates: %v", err))
@@ -51,6 +51,13 @@ func (a *Agent) unrenewableCertWarnings(names map[string]roleNames) (warnings []
 		}
 	}
 	return warnings
+}
+
+func (a *Agent) orphanHint() string {
+	if a.joinDocumentDigest() != "" {
+		return `Add the certificate to fleet.toml, and run "omen apply". To delete its files, then remove it from fleet.toml, and run "omen apply --prune"`
+	}
+	return `Add the certificate again. Only if no service needs its files, and the other services may be interrupted, run "omen-agent uninstall" to remove all sets and then "omen-agent renew"`
 }
 
 // ConflictingJobs returns a warning for each enabled job that accesses the certificates.
@@ -79,12 +86,12 @@ func CheckEventLog(c config.TPM) error {
 }
 
 // CheckUnits returns an error for the first certificate whose systemd unit does not exist. It
-// requires a running systemd.
-func CheckUnits(ctx context.Context, c *config.Config) error {
+// requires a running systemd, and skips the certificates that are named in except.
+func CheckUnits(ctx context.Context, c *config.Config, except ...string) error {
 	var units []string
 	var certificates []int
 	for i := range c.Certificates {
-		if unit := c.Certificates[i].Service.Unit; unit != "" {
+		if unit := c.Certificates[i].Service.Unit; unit != "" && !slices.Contains(except, c.Certificates[i].Name) {
 			units = append(units, unit)
 			certificates = append(certificates, i)
 		}

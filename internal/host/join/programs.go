@@ -24,7 +24,13 @@ func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
 	if err != nil {
 		return err
 	}
-	return h.mapErrorLine(agent.CheckUnits(ctx, c.config), c.configText)
+	var unlisted []string // their services may have been uninstalled
+	for _, cert := range c.config.Certificates {
+		if !hasProfile(j.Command.Programs, cert.ProfileName()) && !slices.Contains(c.renew, cert.Name) {
+			unlisted = append(unlisted, cert.Name)
+		}
+	}
+	return h.mapErrorLine(agent.CheckUnits(ctx, c.config, unlisted...), c.configText)
 }
 
 func certificatesOf(programs ...string) (certs []program.Certificate) {
