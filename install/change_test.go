@@ -228,7 +228,7 @@ func TestResumeCommitsOnlyIntactPostponedChange(t *testing.T) {
 			h := newAdoptedHost(t)
 			f := h.applyWebChange()
 			if tc.postponed {
-				must.OK(t, recordPendingReload(f.hs, f.change, f.svc, Reloading{Command: "reload"}))
+				must.OK(t, recordPendingReload(f.hs, f.change, f.svc, time.Now()))
 			}
 			for _, lost := range tc.lost {
 				h.remove(lost)

@@ -33,7 +33,8 @@ type request struct {
 	Customization
 	programs     []string
 	edits        []tableEdit
-	changedRoots []string // names of the CA files that get other roots
+	changedRoots []string         // names of the CA files that get other roots
+	held         map[string]error // why certificates must wait for their successors, keyed by name
 }
 
 // facts holds the current state of a host, and the record of its last applied settings.
@@ -53,6 +54,7 @@ type facts struct {
 // A change is everything that a join does to a host's settings, certificates and services. Certificates
 // appear under their names in agent.toml.
 type change struct {
+	want          request
 	configText    string         // the new agent.toml
 	config        *config.Config // configText, without the checks of its fleet settings
 	changesConfig bool           // whether agent.toml or the record changes
@@ -86,6 +88,7 @@ func computeChange(want request, has facts) (*change, error) {
 	if c, err = editConfig(want, has, before, r); err != nil {
 		return nil, err
 	}
+	c.want = want
 	c.kept = r.kept
 	if err := checkUniqueNames(has, c.config); err != nil {
 		return nil, err
@@ -95,6 +98,21 @@ func computeChange(want request, has facts) (*change, error) {
 	}
 	c.planRenewals(want, has, before)
 	return c, nil
+}
+
+// holdBack computes the change again, so that it keeps the certificates in held.
+func (c *change) holdBack(held map[string]error, has *facts) error {
+	if len(held) == 0 && len(c.want.held) == 0 {
+		return nil
+	}
+	want := c.want
+	want.held = held
+	next, err := computeChange(want, *has)
+	if err != nil {
+		return err
+	}
+	*c = *next
+	return nil
 }
 
 // editConfig returns a change that has only the new agent.toml and its record.

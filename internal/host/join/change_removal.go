@@ -74,6 +74,9 @@ func overlaps(a, b *config.Certificate) bool {
 // certificates, whose services the change starts.
 func checkDeletable(want request, has facts, added []config.Certificate, certs ...config.Certificate) error {
 	for _, c := range certs {
+		if err := want.held[c.Name]; err != nil {
+			return err
+		}
 		unit := agent.UnitOf(&c)
 		err, isObserved := has.use[c.Name]
 		willStart := unit != "" && slices.ContainsFunc(added, func(other config.Certificate) bool { return agent.UnitOf(&other) == unit && !overlaps(&other, &c) })

@@ -230,14 +230,19 @@ func (d *configDir) commit() error {
 		if err := joinDir.Sync(); err != nil { // the backup must be durable before the original is replaced
 			return err
 		}
-		if err := joinDir.RenameInto(draftName, d.Dir, d.configName); err != nil {
-			return err
-		}
-		if err := d.Sync(); err != nil {
-			return err
-		}
-		return joinDir.Sync()
+		return d.moveDraft(joinDir)
 	})
+}
+
+// moveDraft replaces agent.toml with the draft, and leaves the backup as it is.
+func (d *configDir) moveDraft(joinDir *safefs.Dir) error {
+	if err := joinDir.RenameInto(draftName, d.Dir, d.configName); err != nil {
+		return err
+	}
+	if err := d.Sync(); err != nil {
+		return err
+	}
+	return joinDir.Sync()
 }
 
 // finish marks the first join as complete by renaming the document, then removes the work files.

@@ -44,6 +44,7 @@ func TestJoin(t *testing.T) {
 	t.Run("update", func(t *testing.T) { testUpdate(t, sim) })
 	t.Run("repeat", func(t *testing.T) { testRepeatedJoin(t, sim) })
 	t.Run("rollback", func(t *testing.T) { testRollbackRemovesOnlyNewState(t, sim) })
+	t.Run("successor", func(t *testing.T) { testPredecessorStaysUntilSuccessorWorks(t, sim) })
 	t.Run("delete", func(t *testing.T) { testDeletionChecksUseAgain(t, sim) })
 	t.Run("units", func(t *testing.T) { testRollbackRestoresUnits(t, sim) })
 	t.Run("record", func(t *testing.T) { testRecordFollowsConfig(t, sim) })

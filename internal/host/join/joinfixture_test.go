@@ -146,14 +146,16 @@ func (f *joinFixture) wantRole(role string) {
 
 const installedCertificate = "/var/lib/web/web.crt"
 
-func (f *joinFixture) installCertificate() {
+func (f *joinFixture) installCertificate() { f.installNamedCertificate("web") }
+
+func (f *joinFixture) installNamedCertificate(name string) {
 	t := f.t
 	ca := testca.New(t, "web")
 	chain, key := ca.Issue(t, testca.LeafOptions{Name: "web.example.test", Usages: testca.ClientUsage()})
 	deliveries := must.Get(install.Deliver(t.Context(), []install.Order{{
-		Installer: &install.Installer{Set: install.Set{Name: "web", Folder: filepath.Dir(installedCertificate)}},
+		Installer: &install.Installer{Set: install.Set{Name: name, Folder: "/var/lib/" + name}},
 		Items: []install.Item{{
-			Name: "web", Profile: config.General, Usage: x509.ExtKeyUsageClientAuth,
+			Name: name, Profile: config.General, Usage: x509.ExtKeyUsageClientAuth,
 			Chain: chain, Key: key, CA: ca.Bundle(), Service: install.Service{Action: config.ActionNone},
 		}},
 	}}, func(install.Stage) {}))(t)

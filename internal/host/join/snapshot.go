@@ -28,7 +28,8 @@ type snapshot struct {
 	interimRecord settings.Record
 	agent         *agent.Agent      // for the previous agent.toml; nil if that is invalid
 	checkpoint    *agent.Checkpoint // nil if agent is nil
-	vacates       bool              // whether the update deletes files before it replaces agent.toml
+	certificates  []agent.Certificate
+	vacates       bool // whether the update deletes files before it replaces agent.toml
 }
 
 func takeSnapshot(ctx context.Context, units []string) (s *snapshot, err error) {
@@ -75,6 +76,7 @@ func (j *Join) prepareUpdate(ctx context.Context, h *hostState, p *plan) (*snaps
 		}
 	}
 	if current != nil {
+		s.certificates = current.State().Certificates
 		if s.checkpoint, err = current.Checkpoint(); err != nil {
 			return nil, err
 		}

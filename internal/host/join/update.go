@@ -5,6 +5,7 @@ package join
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 
@@ -49,6 +50,10 @@ func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Re
 // installUpdate writes the plan's files, and puts them into effect. The agent is nil if nothing has used
 // the new files.
 func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan, previous *snapshot) (*agent.Agent, error) {
+	removesCertificates := len(p.vacate)+len(p.remove) > 0 // their successors must be verified first
+	if err := p.holdBack(p.possiblePredecessors(previous.certificates), h.facts); err != nil {
+		return nil, err
+	}
 	if err := h.retireRoots(p); err != nil {
 		return nil, err
 	}
@@ -65,21 +70,56 @@ func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan, previou
 	if err != nil {
 		return nil, err
 	}
-	removesCertificates := len(p.vacate)+len(p.remove) > 0 // their successors must be verified first
 	if err := j.renew(ctx, a, p.renew); err != nil && (removesCertificates || !j.mayFinishLater(a, err)) {
 		return a, err
 	}
 	if err := checkChangedSecrets(a.State().Secrets, p.settings); err != nil {
 		return a, err
 	}
+	renewedConfig := p.configText
+	if a, err = j.releasePredecessors(ctx, h, p, a, previous); err != nil {
+		return a, err
+	}
 	if err := h.saveRecord(p.settings.Record); err != nil {
 		return a, err
 	}
-	// A renewal sends its own report, which still lists the keys that have become the host's own.
-	if len(p.renew) == 0 || len(p.settings.Released) > 0 {
+	// A renewal sends its own report, which still lists the predecessors, and the keys that have become the
+	// host's own.
+	if len(p.renew) == 0 || len(p.settings.Released) > 0 || p.configText != renewedConfig {
 		j.resendReport(ctx)
 	}
 	return a, nil
+}
+
+// releasePredecessors removes from agent.toml the certificates that have no successor to wait for. It
+// updates p, and always returns an agent that a rollback can use.
+func (j *Join) releasePredecessors(ctx context.Context, h *hostState, p *plan, a *agent.Agent, previous *snapshot) (*agent.Agent, error) {
+	held, err := j.checkSuccessors(ctx, a, previous.certificates)
+	if err != nil {
+		return a, err
+	}
+	// The other predecessors stay anyway, or have had to make room for their successors.
+	maps.DeleteFunc(held, func(name string, _ error) bool { return p.want.held[name] == nil })
+	committed := p.configText
+	if err := p.holdBack(held, h.facts); err != nil || p.configText == committed {
+		return a, err
+	}
+	if err := h.dir.writeFiles(map[string]string{draftName: p.configText}, h.config.mode); err != nil {
+		return a, err
+	}
+	if hasBackup := committed != h.config.text; hasBackup {
+		err = h.dir.inJoinDir(h.dir.moveDraft)
+	} else {
+		err = h.dir.commit()
+	}
+	if err != nil {
+		return a, err
+	}
+	updated, err := j.loadAgent()
+	if err != nil {
+		return a, err
+	}
+	return updated, j.renew(ctx, updated, nil)
 }
 
 // checkChangedSecrets fails if the new settings of a secret do not work. The failure of any other secret

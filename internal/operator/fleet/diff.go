@@ -110,6 +110,8 @@ type HostDiff struct {
 	// Retirements holds the changes that must wait until a join has succeeded, because the host needs the
 	// old PKI roles until then.
 	Retirements []openbao.Change `json:"-"`
+	// Successors lists the new certificates that take over names of an unlisted certificate.
+	Successors []string `json:"-"`
 	// AttestChanges holds the changes to the host's Keylime settings. They are applied after the
 	// join, which may create the host's record.
 	AttestChanges []openbao.Change `json:"-"`

@@ -122,6 +122,7 @@ func (c *comparison) planListedRoles(d *HostDiff, h *Host) (paths []string) {
 			continue
 		}
 		remaining, fields := c.releaseNames(d, cert.Certificate, role)
+		c.warnAboutMovedNames(h, cert, remaining)
 		cert.Names = append(cert.Names, c.retainedNames(d, cert.Name, Subtract(remaining, cert.Names...))...)
 		cert.Names = c.planCommonName(d, cert, role.Names())
 		maps.Copy(fields, d.withdrawNames(role, remaining, cert.Names))
@@ -221,6 +222,9 @@ func (c *comparison) planUnlistedRoles(d *HostDiff, h *Host, listedRoles []strin
 		allowed, _ := c.releaseNames(d, cert, role)
 		remaining := c.retainedNames(d, cert.Name, allowed)
 		successor, isRenamed := c.successorOf(h, cert, allowed)
+		if isRenamed && c.isBeingAdded(h, successor) {
+			d.Successors = Union(d.Successors, successor.Name)
+		}
 		d.recordNameChanges(cert.Name, role.Names(), remaining)
 		switch {
 		case len(remaining) > 0:

@@ -32,6 +32,7 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 		d.Removals = dc.removals
 		d.Renewals = Union(dc.renewals, d.certsWithChangedNames...)
 		d.Renewals = Union(d.Renewals, c.renewalsToRegister(h)...)
+		d.planRepairs(h, record.LastReport(), isNamed)
 	}
 	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig
 	d.SSHRequired = d.firstJoin && !d.Rejoin && !h.Uncertified || isNamed

@@ -74,14 +74,14 @@ func policyChange(host, text string) openbao.Change {
 // does not use yet, as after a profile was renamed.
 func (c *comparison) successorOf(h *Host, old program.Certificate, names []string) (Certificate, bool) {
 	r := c.observed.Hosts[h.Name].LastReport()
-	installed, isConfigured := r.Find(old.Name)
+	_, isConfigured := r.Find(old.Name)
 	if !isConfigured || r.Document == "" || old.Keylime {
 		return Certificate{}, false
 	}
 	for _, cert := range h.Certificates() {
 		reported, _ := r.Find(cert.Name)
 		sharesName := len(Subtract(names, cert.Names...)) < len(names)
-		isPending := reported.Serial == "" || reported.State == report.NotServed && installed.State == report.Served
+		isPending := reported.Serial == "" || reported.State == report.NotServed || condition.ObservedState(reported, r).IsFault()
 		if isPending && sharesName && !cert.Keylime && cert.Usage == old.Usage {
 			return cert, true
 		}

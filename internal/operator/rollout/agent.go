@@ -92,12 +92,15 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 			return err
 		}
 	}
+	if err := checkSuccessors(d, r.Served); err != nil {
+		return err
+	}
 	if d.RunsJoin {
 		bao.Apply(d.AfterJoin)
 	}
 	// After a rename to another directory, the service may still depend on the old certificate.
 	isKept := slices.ContainsFunc(r.Served, func(c remote.InstalledCertificate) bool { return c.KeptReason != "" })
-	if isKept && slices.ContainsFunc(r.Served, func(c remote.InstalledCertificate) bool { return c.UnverifiedReason != "" }) {
+	if isKept && slices.ContainsFunc(r.Served, isNotWorking) {
 		return bao.Err()
 	}
 	_, err = plan.ApplyAll(bao, d.Retirements...)
@@ -109,6 +112,9 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 // certificates.
 func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) ([]remote.InstalledCertificate, error) {
 	served, err := a.joinAgain(bao.Context(), h, d, r)
+	if err == nil && slices.Contains(a.Options.NamedHosts, h.Name) {
+		served, err = a.repairServices(bao.Context(), h, d, r, served)
+	}
 	switch {
 	case err != nil || len(d.Renewals) > 0:
 	case a.Runner.Report(bao.Context(), h) == nil:

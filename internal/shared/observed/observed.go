@@ -22,6 +22,9 @@ const (
 // IsFault reports whether an operator should act. A state from a newer release counts as a fault.
 func (s State) IsFault() bool { return s != "" && s != InUse && s != Installed && s != Stopped }
 
+// HasFailed reports whether the service's unit has failed, or keeps failing.
+func (s State) HasFailed() bool { return s == Failed || s == Restarting }
+
 // Label returns the words that every command prints for s. They complete "the certificate is", and
 // never contain text from a host.
 func (s State) Label() string {

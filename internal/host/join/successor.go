@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// A successor is a certificate that takes over the port or a name of a certificate that is being removed.
+// Its predecessor stays in agent.toml and on disk until the successor works.
+
+// errSuccessorPending means that a successor has not failed, but has not been seen to work either.
+var errSuccessorPending = errors.New("its successor is not in use yet")
+
+// successorSettleTime is how long a new service without a successful probe is watched. systemd considers most
+// services started before they have read any file.
+const successorSettleTime = 3 * time.Second
+
+// A succession pairs a certificate that is being removed with the current state of a successor.
+type succession struct {
+	predecessor, successor agent.Certificate
+	unverified             *install.UnverifiedCertificate // nil unless the successor is unverified
+}
+
+// checkSuccessors returns an error if a successor has failed. Otherwise it returns why certificates must stay
+// for now, keyed by their names. before holds the host's certificates before the update.
+func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []agent.Certificate) (held map[string]error, err error) {
+	if len(j.Remove) == 0 {
+		return held, nil
+	}
+	deadline := time.Now().Add(successorSettleTime)
+	for {
+		status, err := a.Health(ctx)
+		if err != nil {
+			return nil, err
+		}
+		successions := j.findSuccessions(before, status)
+		held, err = j.checkSuccessions(successions)
+		allInUse := !slices.ContainsFunc(successions, func(s succession) bool { return s.successor.Observed != observed.InUse })
+		if err != nil || allInUse || time.Now().After(deadline) {
+			return held, err
+		}
+		time.Sleep(successorSettleTime / 6)
+	}
+}
+
+func (c Customization) findSuccessions(before []agent.Certificate, now *agent.Status) (found []succession) {
+	for _, old := range before {
+		for _, next := range now.Certificates {
+			if !c.removes(old.Config) || c.removes(next.Config) {
+				continue
+			}
+			s := succession{predecessor: old, successor: next}
+			if i := slices.IndexFunc(now.Unverified, func(u install.UnverifiedCertificate) bool { return u.Certificate == next.Name }); i >= 0 {
+				s.unverified = &now.Unverified[i]
+			}
+			if s.isTakeover(before) {
+				found = append(found, s)
+			}
+		}
+	}
+	return found
+}
+
+func (s succession) isTakeover(before []agent.Certificate) bool {
+	old, next := s.predecessor.Config, s.successor.Config
+	switch port := probe.Port(old.Service.Probe); {
+	case old.Profile != config.General, next.Profile != config.General:
+		return false
+	case old.Usage() != next.Usage():
+		return false
+	case port != 0 && port == probe.Port(next.Service.Probe) && agent.UnitOf(old) != agent.UnitOf(next):
+		return true
+	case !sharesName(s.predecessor, s.successor):
+		return false
+	case s.unverified != nil:
+		return true
+	}
+	// Unrelated services often share the host's own name.
+	return !slices.ContainsFunc(before, func(c agent.Certificate) bool { return c.Name == next.Name && sharesName(s.predecessor, c) })
+}
+
+// sharesName reports whether one certificate is valid for a name of the other.
+func sharesName(a, b agent.Certificate) bool {
+	if a.Leaf == nil || b.Leaf == nil {
+		return false
+	}
+	return coversName(a.Leaf, b.Leaf) || coversName(b.Leaf, a.Leaf)
+}
+
+func coversName(cert, other *install.Inspected) bool {
+	return slices.ContainsFunc(x509util.AltNames(other.Presented[0]), func(name string) bool { return cert.Presented[0].VerifyHostname(name) == nil })
+}
+
+func (c Customization) checkSuccessions(successions []succession) (held map[string]error, err error) {
+	held = map[string]error{}
+	for _, s := range successions {
+		switch {
+		case s.successor.Observed.HasFailed():
+			return nil, s.failure()
+		case !s.works() && !c.Force:
+			held[s.predecessor.Name] = fmt.Errorf("%w. Prune again once %s works, or add --force if omen-agent cannot check that", errSuccessorPending, s.successor.Profile)
+		}
+	}
+	return held, nil
+}
+
+func (s succession) works() bool {
+	if s.successor.Config.Service.Probe != "" {
+		return s.successor.Observed == observed.InUse
+	}
+	return s.successor.Observed == observed.Installed && s.unverified == nil
+}
+
+func (s succession) failure() error {
+	unit := agent.UnitOf(s.successor.Config)
+	reason := unit + " has failed"
+	if s.unverified != nil {
+		reason += ": " + s.unverified.Reason
+	}
+	hint := "fix the cause, and run the same command again. To see the unit's log, run: " + termsafe.Command("journalctl", "-u", unit)
+	return step.Wrap(agent.StepProbe, "", errhint.Errorf(hint, "%s cannot replace %s, because %s", s.successor.Profile, s.predecessor.Profile, reason))
+}
+
+// possiblePredecessors returns the certificates that a change may delete only after [Join.checkSuccessors].
+func (c *change) possiblePredecessors(before []agent.Certificate) map[string]error {
+	held := map[string]error{}
+	if len(c.remove) == 0 || !slices.ContainsFunc(c.config.Certificates, func(cert config.Certificate) bool { return cert.Profile == config.General }) {
+		return held
+	}
+	for _, old := range before {
+		if old.Config.Profile == config.General && slices.Contains(c.remove, old.Name) {
+			held[old.Name] = errSuccessorPending
+		}
+	}
+	return held
+}
