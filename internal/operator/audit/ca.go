@@ -104,7 +104,6 @@ func (a *auditor) checkReportedRoots(bao *openbao.Client) {
 	}
 	hosts := map[string][]string{}
 	secondCAHosts := map[string][]string{}
-	hints := map[string]string{}
 	for _, h := range a.hosts {
 		secondCARoots := setup.SecondCARoots(bao, h, known)
 		for _, digest := range setup.ForeignRoots(h, known) {
@@ -113,11 +112,10 @@ func (a *auditor) checkReportedRoots(bao *openbao.Client) {
 				continue
 			}
 			hosts[digest] = append(hosts[digest], h.Name)
-			hints[digest] = setup.TrustedForeignRootHint(h)
 		}
 	}
 	for _, digest := range slices.Sorted(maps.Keys(hosts)) {
-		a.addFinding(KindCA, hints[digest], "the root with the SHA-256 %s has never belonged to the fleet, but is trusted by %s", digest, strings.Join(hosts[digest], ", "))
+		a.addFinding(KindCA, setup.TrustedForeignRootHint, "the root with the SHA-256 %s has never belonged to the fleet, but is trusted by %s", digest, strings.Join(hosts[digest], ", "))
 	}
 	for _, digest := range slices.Sorted(maps.Keys(secondCAHosts)) {
 		a.note(fmt.Sprintf("the root with the SHA-256 %s, of a second CA, is trusted by %s. %s", digest, strings.Join(secondCAHosts[digest], ", "), setup.RootOriginHint))

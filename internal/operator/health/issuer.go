@@ -79,7 +79,7 @@ func (c *checker) checkForeignRoots() {
 				continue
 			}
 			c.add(Problem, StepSign, h.Name, "The host trusts the root with the SHA-256 %s, which has never belonged to the fleet.", digest).
-				withHint(capitalize(setup.TrustedForeignRootHint(h.Host.Host)) + ".")
+				withHint(capitalize(setup.TrustedForeignRootHint) + ".")
 		}
 	}
 }

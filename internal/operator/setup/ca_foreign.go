@@ -7,19 +7,13 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// TrustedForeignRootHint returns the hint for a result of [ForeignRoots]. Deleting the root from OpenBao
+// TrustedForeignRootHint is the hint for a result of [ForeignRoots]. Deleting the root from OpenBao
 // does not help, because a host keeps its roots until it joins with a different join document.
-func TrustedForeignRootHint(h openbao.Host) string {
-	hint := "unless you added that root, or restored OpenBao from a backup that is older than the root, treat the CA as compromised. " +
-		`Create a CA in new mounts with "omen init --pki NAME", then run "omen apply". A host drops the root when it joins the new CA`
-	if h.Report.LocalRoots == nil {
-		hint += ". " + RootOriginHint
-	}
-	return hint
-}
+const TrustedForeignRootHint = "unless you added that root, or restored OpenBao from a backup that is older than the root, treat the CA as compromised. " +
+	`Create a CA in new mounts with "omen init --pki NAME", then run "omen apply". A host drops the root when it joins the new CA`
 
-// RootOriginHint is the hint for a host whose report does not list its local roots.
-const RootOriginHint = "To check whether the root came from OpenBao, upgrade the plugin and omen-agent"
+// RootOriginHint is the hint for a result of [SecondCARoots].
+const RootOriginHint = "Check that this is the root that you have configured on the host"
 
 // ForeignRoots returns the fingerprints of the roots that a host reports, except the known ones and
 // those that its administrator has configured. A host that was set up by hand has none, because its
