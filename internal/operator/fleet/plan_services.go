@@ -105,6 +105,9 @@ func describeReload(c *config.Certificate, set settings.Set) string {
 		return ""
 	case len(c.Service.Reload) > 0 && !c.ReloadsByProfile():
 		return "reload " + service + " with " + c.Service.Reload[0]
+	case c.Service.Action != config.ActionReload, len(c.Service.Reload) > 0, c.Service.Signal != "":
+	case !c.IsBuiltIn(): // only the host knows whether the unit has ExecReload=
+		return "reload " + service + " (by a restart, if it cannot reload)"
 	}
 	return cmp.Or(c.Service.Action, config.ActionRestart) + " " + service
 }
