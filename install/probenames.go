@@ -7,7 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
+	"os"
 	"slices"
 	"strings"
 
@@ -96,7 +96,7 @@ func chooseProbeError(ctx context.Context, target probe.Target, names []string, 
 
 // affectsAllNames reports whether a probe has failed before the server could look at the name.
 func affectsAllNames(err error) bool {
-	if netErr, ok := errors.AsType[net.Error](err); ok && netErr.Timeout() {
+	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) {
 		return true
 	}
 	return probe.Classify(err) == probe.NotListening
