@@ -51,10 +51,15 @@ func (c *comparison) describeServices(d *HostDiff, h *Host, record openbao.Host)
 		if isUnknownProfile || hasOwnService(cert.Profile, r, append(h.Settings.Keys(), diff.Remove...)) {
 			action = "reload or restart its service, as the host's own settings say"
 		}
+		isRenewed := isChanged || renewsAll || cert.Keylime && renewsKeylime
+		gainsNames := slices.ContainsFunc(d.AddedNames, func(added CertificateNames) bool { return added.Certificate == cert.Name })
 		switch {
 		case reported.Serial == "" && action != "":
 			d.addServiceEffect("%s: %s, or start it if it is stopped", cert.Name, action)
-		case reported.Serial == "", !isChanged && !renewsAll && (!cert.Keylime || !renewsKeylime):
+		case reported.Serial == "":
+		case !isRenewed && gainsNames && action != "": // a prune has taken its role, and kept its files
+			d.addServiceEffect("%s: renew, and %s, if the certificate has missed a change", cert.Name, action)
+		case !isRenewed:
 		case action == "":
 			d.addServiceEffect("%s: renew", cert.Name)
 		default:

@@ -46,6 +46,7 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 		"seal":          {plain, plain + "seal.pcrs = [4]", Options{}, nil, "nginx: renew", "stopped"},
 		"new service":   {plain, plain + "apache = 'c.test'", Options{}, nil, "apache: reload its service, or start it if it is stopped", "nginx:"},
 		"custom unit":   {plain, plain + "shop = 'c.test'\n[profile.shop]\nservice.unit = 'shop.service'", Options{}, nil, "reload shop.service (by a restart", "nginx:"},
+		"listed again":  {plain, plain, Options{NamedHosts: []string{"a"}}, func(o *Observed) { clear(o.Roles) }, "if the certificate has missed a change", "stopped"},
 		"old agent":     {plain, plain + alarm, Options{}, oldAgent, "cannot tell", "add alarm"},
 		"no service":    {plain + "tls-client = 'c.test'", plain, prune, nil, "delete its files and settings, because it has no service", "nginx:"},
 		"own action":    {plain, plain + "nginx.service.action = 'restart'\n[defaults]\n" + hook, Options{}, nil, "nginx: renew, and restart", "/bin/hook"},
