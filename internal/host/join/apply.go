@@ -248,12 +248,22 @@ func buildResult(ctx context.Context, a *agent.Agent, r *renewer) (*Result, erro
 	result.Observed = map[string]observed.State{}
 	for _, c := range status.Certificates {
 		result.Observed[c.Name] = c.Observed
+		result.Unverified = append(result.Unverified, unservedNames(c, status.Alarms)...)
 		if c.Config.Profile == config.General && c.Profile != c.Name {
 			result.Profiles[c.Name] = c.Profile
 		}
 		result.Certificates = append(result.Certificates, c.Certificate)
 	}
 	return result, nil
+}
+
+// unservedNames returns an entry if a certificate is in use, but not for all of its names.
+func unservedNames(c agent.Certificate, alarms []agent.Alarm) []install.UnverifiedCertificate {
+	i := slices.IndexFunc(alarms, func(a agent.Alarm) bool { return a.Kind == agent.AlarmNotServed && a.Certificate == c.Name })
+	if i < 0 || c.Observed != observed.InUse {
+		return nil
+	}
+	return []install.UnverifiedCertificate{{Certificate: c.Name, Reason: alarms[i].Reason}}
 }
 
 // rollbackMarkers returns the marker files to write before a first join. Each marker records a part

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/observed"
 )
 
 func TestOnlyRestrictedHostWithKeylimeCertificateFinishesLater(t *testing.T) {
@@ -34,6 +35,15 @@ func TestHintForMissingKeylimeSaysToInstallIt(t *testing.T) {
 	for program, want := range map[string]string{"keylime_agent": "install keylime_agent on this host", "nginx": "install the service."} {
 		if hint := new(Join).missingServiceHint(fmt.Errorf("%s: %w: none", program, service.ErrNotFound)); !strings.HasPrefix(hint, want) {
 			t.Errorf("%s: %s", program, hint)
+		}
+	}
+}
+
+func TestResultNamesSitesThatLackCertificate(t *testing.T) {
+	c := agent.Certificate{Certificate: install.Certificate{Name: "web"}, Observed: observed.InUse}
+	for name, want := range map[string]int{"web": 1, "mail": 0} {
+		if got := unservedNames(c, []agent.Alarm{{Kind: agent.AlarmNotServed, Certificate: name}}); len(got) != want {
+			t.Errorf("with an alarm for %s: got %v", name, got)
 		}
 	}
 }
