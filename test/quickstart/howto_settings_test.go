@@ -6,10 +6,10 @@ package quickstart
 
 import (
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/randomedits"
 )
 
@@ -49,8 +49,14 @@ func TestRandomEditsWithFailuresUnderSystemd(t *testing.T) {
 			return string(output), err == nil
 		}
 	}
-	fleet := randomedits.Fleet{Operator: shell(f.bao), Host: shell(f.web3), HostName: "web3", Domain: "example.test", Header: plainFleet, HasSystemd: true}
-	randomedits.Run(t, fleet, 2, slices.Repeat(randomedits.Kinds(), 3))
+	seed := matrix.Seed()
+	randomedits.Run(t, randomedits.Fleet{
+		Operator:   shell(f.bao),
+		Hosts:      []randomedits.Host{{Name: "web3", Shell: shell(f.web3)}, {Name: "web4", Shell: shell(f.web4)}},
+		Domain:     "example.test",
+		Header:     `server = "https://bao.example.test:8200"`,
+		HasSystemd: true,
+	}, seed, randomedits.LongSequence(seed))
 }
 
 func (f *operatedFleet) converge(file string) {

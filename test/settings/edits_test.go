@@ -14,20 +14,25 @@ import (
 
 // test/quickstart has a longer sequence, under systemd.
 func TestRandomEditsWithFailures(t *testing.T) {
-	testenv.Require(t, testenv.Program("nginx"))
+	testenv.Require(t, testenv.Program("nginx"), testenv.Program("openssl"), testenv.Program("curl"))
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()
 	h := f.newBareHost()
 	must.OK(t, h.WriteFile(testnet.AgentConfig, fmt.Appendf(nil, "[tpm]\ndevice = %q\n", h.TPM.Device()), 0o644))
 	h.startSSH("root", 22)
 	outputOf := func(result testnet.Result, err error) (string, bool) {
-		must.OK(t, err)
+		if err != nil {
+			return err.Error(), false
+		}
 		return result.Stdout + result.Stderr, result.Code == 0
 	}
-	header := fmt.Sprintf("server = %q\nnamespace = %q\n[host.%s]\n", testnet.BaoAddress, f.namespace, h.Name)
+	onHost := func(script string) (string, bool) { return outputOf(h.Run(t.Context(), "sh", "-c", script)) }
 	randomedits.Run(t, randomedits.Fleet{
-		Operator: func(script string) (string, bool) { return outputOf(f.operator.Run(t.Context(), script)) },
-		Host:     func(script string) (string, bool) { return outputOf(h.Run(t.Context(), "sh", "-c", script)) },
-		HostName: h.Name, Domain: testnet.Domain, Header: header,
-	}, 1, randomedits.Kinds())
+		Operator: func(script string) (string, bool) {
+			return outputOf(f.operator.Run(t.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+script))
+		},
+		Hosts:  []randomedits.Host{{Name: h.Name, Shell: onHost}},
+		Domain: testnet.Domain,
+		Header: fmt.Sprintf("server = %q\nnamespace = %q", testnet.BaoAddress, f.namespace),
+	}, 1, randomedits.ShortSequence())
 }

@@ -39,6 +39,14 @@ func Includes(index, stride int) bool {
 	return IsFull() || index%stride == offset()%stride
 }
 
+// Seed returns the offset as the seed of a random test, or 0 if every row is selected.
+func Seed() uint64 {
+	if IsFull() {
+		return 0
+	}
+	return uint64(offset())
+}
+
 func offset() int {
 	text := os.Getenv(offsetEnv)
 	number, err := strconv.Atoi(text)

@@ -3,61 +3,89 @@
 package randomedits
 
 import (
-	"fmt"
+	"crypto/x509"
+	"slices"
+	"time"
 )
 
 const agentConfig = "/etc/omen-agent/agent.toml"
 
-// ports maps the host's services, which are instances of nginx, to their ports.
-func ports() map[string]int { return map[string]int{"shop": 8441, "blog": 8442} }
+// A host records what the test has done to a [Host].
+type host struct {
+	Host
+	index   int
+	servers []*server
+	// isFaulty is set while the test has made the host's setup incorrect, so that Omen may report a problem.
+	isFaulty bool
+	// isLost is set while the host sends no reports.
+	isLost bool
+	// hangingSince is when the test saw that its hook hangs, and zero while no hook hangs.
+	hangingSince time.Time
+	// held has each certificate that the observer has ever found on the host, by serial number.
+	held map[string]*x509.Certificate
+}
 
-const nginxConfig = `daemon off;
-pid /run/%[1]s.pid;
-error_log /run/%[1]s.log notice;
-events {}
-http {
-  access_log off;
-  client_body_temp_path /run/%[1]s.tmp;
-  proxy_temp_path /run/%[1]s.tmp;
-  fastcgi_temp_path /run/%[1]s.tmp;
-  uwsgi_temp_path /run/%[1]s.tmp;
-  scgi_temp_path /run/%[1]s.tmp;
-  server {
-    listen 127.0.0.1:%[2]d ssl;
-    ssl_certificate /etc/ssl/%[1]s/tls.pem;
-    ssl_certificate_key /etc/ssl/%[1]s/tls.pem;
-  }
-}`
+func (h *host) server(name string) *server {
+	return h.servers[slices.IndexFunc(h.servers, func(s *server) bool { return s.name == name })]
+}
 
+const hookPath = "/etc/deploy-hook"
+
+// hookScript takes the actions that setHook has listed, and then reloads the server in its argument.
+// It records each certificate, because a rollback removes that before the observer can see it.
 const hookScript = `#!/bin/sh
-[ "$1" != fail ] || exit 1
-if [ "$1" = kill ] && rm /run/kill-join; then
-  kill -KILL $(grep -lsaP '^omen-agent\x00join' /proc/[0-9]*/cmdline | cut -d/ -f3)
-fi
-kill -HUP "$(cat /run/shop.pid)"`
+cat "$OMEN_CERT_FILE" >>/run/hook-certificates
+for action in $(cat /run/hook-actions); do
+  case $action in
+  fail) exit 1 ;;
+  succeed) exit 0 ;;
+  stop) echo stop >>"/run/$1.stops"; systemctl stop "$1" ;;
+  start) exec systemctl start "$1" ;;
+  hang) touch /run/hook-hangs; while grep -q hang /run/hook-actions; do sleep 0.5; done; rm /run/hook-hangs ;;
+  kill) : >/run/hook-actions; kill -KILL $(grep -lsaP '^omen-agent\x00join' /proc/[0-9]*/cmdline | cut -d/ -f3) ;;
+  esac
+done
+kill -HUP "$(cat "/run/$1.pid")"`
 
-func (r *run) installServices() {
-	r.write(r.Host, "/etc/shop-hook", hookScript)
-	r.must(r.Host, "chmod 0755 /etc/shop-hook")
-	for service, port := range ports() {
-		r.write(r.Host, "/etc/"+service+".conf", fmt.Sprintf(nginxConfig, service, port))
+func (r *run) setHook(h *host, actions string) {
+	r.t.Logf("%s: the hook's actions are %q", h.Name, actions)
+	r.write(h.Shell, "/run/hook-actions", actions)
+}
+
+const createOtherCertificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=invalid -keyout " +
+	otherCertificate + " -out " + otherCertificate
+
+// setUp installs the servers, and applies the first file.
+func (r *run) setUp() {
+	r.roots = r.fetchRoots()
+	first := file{blogServer: blog, www: target{0, shop}}
+	for i, machine := range r.Hosts {
+		h := &host{Host: machine, index: i, held: map[string]*x509.Certificate{}}
+		r.hosts = append(r.hosts, h)
+		r.write(h.Shell, hookPath, hookScript)
+		r.must(h.Shell, "chmod 0755 "+hookPath+" && touch /run/hook-actions && "+createOtherCertificate)
 		if r.HasSystemd {
-			r.write(r.Host, "/etc/systemd/system/"+service+".service", "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/usr/sbin/nginx -c /etc/"+service+".conf")
+			r.installServer(h, nginx, first)
+			r.must(h.Shell, "systemctl restart nginx")
 		}
 	}
-}
-
-// describeServices returns each service's certificate, and how often the service has loaded its files.
-func (r *run) describeServices() map[string]string {
-	services := map[string]string{}
-	for service := range ports() {
-		services[service] = r.must(r.Host, fmt.Sprintf("cksum /etc/ssl/%[1]s/tls.pem; grep -c 'start worker processes' /run/%[1]s.log; true", service))
+	h := r.hosts[0]
+	r.installServer(h, shop, first)
+	r.installServer(h, blog, first)
+	if r.HasSystemd {
+		// nginx cannot be configured for a certificate that does not exist yet.
+		first.appsNames = appsAlternatives()[0]
+		first.www = pick(r, wwwTargets()...)
+		first.hasJob[pick(r, 0, 1)] = true
+		r.setFaulty(true)
+		r.wantSuccess(r.apply(first))
+		r.setSites(first)
 	}
-	return services
+	r.converge(first)
 }
 
-// describeHost returns the content, owner and mode of Omen's files, and the recorded failure.
-func (r *run) describeHost() string {
-	return r.must(r.Host, `find -L /etc/omen-agent /etc/ssl/omen /etc/ssl/shop /etc/ssl/blog -type f -printf '%p %u %g %m\n' -exec cksum {} + 2>/dev/null | sort
-grep -s -A3 '"failure"' /var/lib/omen-agent/state/status.json; true`)
+func (r *run) setFaulty(isFaulty bool) {
+	for _, h := range r.hosts {
+		h.isFaulty = isFaulty
+	}
 }

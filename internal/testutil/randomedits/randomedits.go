@@ -1,150 +1,130 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package randomedits applies random edits of fleet.toml to a real host, mixed with failures. After each
-// apply, it checks that no service outside the plan was touched, that every service could restart, and
-// that "undone" is true. Start with [Run].
+// Package randomedits applies random edits of fleet.toml to real hosts, mixed with failures, and checks
+// that what Omen says about them is true. Start with [Run].
+//
+// The steps in steps*.go create situations. Every command that they run goes through command.go, which
+// compares Omen's claims (claims.go) with the facts (observer.go) by the rules in rules_*.go. No rule
+// knows which step is running, and the observer uses none of Omen's code.
 package randomedits
 
 import (
-	"fmt"
+	"crypto/x509"
 	"math/rand/v2"
-	"regexp"
-	"strings"
 	"testing"
 )
 
 // A Shell runs a script as root, and returns its output and whether it succeeded.
 type Shell func(script string) (output string, ok bool)
 
-// Fleet is an operator's machine, and a host with omen-agent and nginx's program.
-type Fleet struct {
-	Operator, Host Shell
-	HostName       string
-	Domain         string
-	Header         string // the start of fleet.toml, which ends inside the host's table
-	HasSystemd     bool
+// A Host is a machine with omen-agent, openssl and nginx's program.
+type Host struct {
+	Name  string
+	Shell Shell
 }
 
-// A Kind selects the failure or manual change that accompanies a random edit.
-type Kind string
+// Fleet is an operator's machine and its hosts. A fleet without systemd has one host. A fleet with
+// systemd has two, whose nginx.service already uses a certificate for the host's name.
+type Fleet struct {
+	Operator   Shell // has OpenBao's environment variables
+	Hosts      []Host
+	Domain     string
+	Header     string // the top-level keys of fleet.toml
+	HasSystemd bool
+}
 
-// The kinds of steps.
-const (
-	Edit        Kind = "edit"
-	FailingHook Kind = "failing hook"
-	Unreachable Kind = "unreachable host"
-	Interrupted Kind = "interrupted apply"
-	HandEdit    Kind = "hand edit"
-	Reformatted Kind = "reformatted file"
-	Pruned      Kind = "pruned service"
-)
+// A Step is a failure or manual change that accompanies an edit. It begins and ends with a correct
+// setup, so steps can run in any order.
+type Step struct {
+	name string
+	take func(*run)
+}
 
-// Kinds returns all kinds of steps.
-func Kinds() []Kind {
-	return []Kind{FailingHook, Reformatted, Interrupted, Unreachable, HandEdit, Pruned, Edit}
+// ShortSequence returns the steps that need neither systemd nor a second host.
+func ShortSequence() []Step {
+	return []Step{
+		{"failing-hook", (*run).failHook},
+		{"reformatted-file", (*run).reformatFile},
+		{"interrupted-apply", (*run).interruptApply},
+		{"unreachable-host", (*run).cutOffHost},
+		{"hand-edit", (*run).editByHand},
+		{"pruned-service", (*run).pruneService},
+		{"revoked-host", (*run).revokeHost},
+	}
+}
+
+// LongSequence returns the steps for a fleet with systemd, in an order that depends on the seed.
+func LongSequence(seed uint64) []Step {
+	steps := append(ShortSequence(), []Step{
+		{"name-to-other-host", (*run).moveNameToOtherHost},
+		{"name-to-other-certificate", (*run).moveNameWithinHost},
+		{"name-before-site", (*run).addNameBeforeSite},
+		{"wildcard", (*run).changeWildcards},
+		{"lost-host", (*run).loseHost},
+		{"stopped-server", (*run).stopServer},
+		{"replaced-server", (*run).replaceServer},
+		{"broken-configuration", (*run).breakConfiguration},
+		{"stopping-hook", (*run).stopInHook},
+		{"hanging-hook", (*run).hangInHook},
+	}...)
+	// This step waits for five minutes, so only every third seed takes it.
+	if seed%3 == 0 {
+		steps = append(steps, Step{"overdue-hook", (*run).hangBeyondLimit})
+	}
+	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
+	return steps
 }
 
 type run struct {
 	Fleet
-	t         *testing.T
-	random    *rand.Rand
-	file      file // the last file that was applied in full
-	wasKilled bool // whether the host could not finish or undo its last change
+	t       *testing.T
+	random  *rand.Rand
+	hosts   []*host
+	roots   *x509.CertPool
+	file    file      // the last file that was applied in full
+	written file      // the present content of fleet.toml
+	plans   []plan    // the plans since a file was last applied in full
+	hints   []finding // the findings of the last omen status that have a command
+	// wasKilled is set while a host could not finish or undo its last change.
+	wasKilled bool
 }
 
-// Run takes one step of each given kind. The same seed gives the same edits.
-func Run(t *testing.T, f Fleet, seed uint64, kinds []Kind) {
+// Run takes each step as a subtest, and stops after the first failure. The same seed gives a step the
+// same random numbers, also if -run leaves other steps out.
+func Run(t *testing.T, f Fleet, seed uint64, steps []Step) {
 	t.Helper()
+	t.Logf("seed %d", seed)
 	r := &run{Fleet: f, t: t, random: rand.New(rand.NewPCG(seed, 0))}
-	r.installServices()
-	r.converge(file{})
-	for i, kind := range kinds {
-		t.Logf("seed %d, step %d: %s", seed, i, kind)
-		r.step(kind)
-	}
-}
-
-func (r *run) step(kind Kind) {
-	next := r.file.edited(r.random)
-	broken := next
-	switch kind {
-	case FailingHook:
-		broken.hook = "fail"
-		broken.choices[clientSlot] = (r.file.choices[clientSlot] + 1) % len(alternatives()[clientSlot])
-		r.wantOutput(r.apply(broken), "Failed on", undone)
-		next = r.file
-	case Interrupted:
-		broken.hook = "kill"
-		r.must(r.Host, "touch /run/kill-join")
-		r.wantOutput(r.apply(broken), "Failed on")
-		r.wasKilled = true
-		r.converge([]file{r.file, broken}[r.random.IntN(2)])
-	case Unreachable:
-		broken.isUnreachable = true
-		r.apply(broken)
-		next = []file{r.file, next}[r.random.IntN(2)]
-	case HandEdit:
-		r.must(r.Host, "sed -i s/from-fleet/by-hand/ "+agentConfig+" && omen-agent report")
-		r.wantOutput(r.apply(next), "a hand edit conflicts", unchanged, "omen apply --force "+r.HostName)
-		r.apply(next, "--force", r.HostName)
-	case Reformatted:
-		r.must(r.Host, `sed -i -e '/^#/d; s/\r$//; s/ = /=/; s/^\[alarm\]/[ "Alarm" ]/; s/$/\r/' `+agentConfig+" && truncate -s -2 "+agentConfig)
-	case Pruned:
-		broken.lacksBlog = true
-		r.wantOutput(r.apply(broken, "--force", r.HostName), "still presents it")
-	case Edit:
-	}
-	r.converge(next)
-}
-
-func (r *run) converge(f file) {
-	r.wantOutput(r.apply(f), "exit code 0")
-	r.must(r.Operator, "omen plan --prune --strict")
-	status := r.must(r.Host, "omen-agent verify && omen-agent status --output json")
-	if strings.Contains(status, `"failure"`) {
-		r.t.Fatalf("the host has recorded a failure:\n%s", status)
-	}
-	if r.HasSystemd {
-		r.must(r.Operator, "omen status")
-	}
-	r.file = f
-	r.wasKilled = false
-}
-
-const (
-	undone    = "all changes on this host were undone"
-	unchanged = "nothing was changed on this host"
-)
-
-// apply applies a file, checks what must hold after any apply, and returns the output.
-func (r *run) apply(f file, args ...string) string {
-	r.write(r.Operator, "fleet.toml", f.render(r.Fleet))
-	hostBefore, servicesBefore := r.describeHost(), r.describeServices()
-	output := r.must(r.Operator, "omen apply --yes --prune "+strings.Join(args, " ")+" 2>&1; echo exit code $?")
-	r.t.Log(output)
-	plan, _, _ := strings.Cut(output, "Updating ")
-	for service, after := range r.describeServices() {
-		isPlanned := regexp.MustCompile(service+`[0-9]?: (renew, and )?(reload|restart) `).MatchString(plan) || r.wasKilled && strings.Contains(plan, "was interrupted")
-		if after != servicesBefore[service] && !isPlanned {
-			r.t.Fatalf("%s was touched outside the plan: %q became %q", service, servicesBefore[service], after)
+	defer func() {
+		if t.Failed() {
+			r.logJournals(t)
+			t.Logf("seed %d has failed", seed)
 		}
-		r.must(r.Host, fmt.Sprintf("kill -0 $(cat /run/%[1]s.pid) && /usr/sbin/nginx -t -c /etc/%[1]s.conf", service))
-	}
-	if after := r.describeHost(); after != hostBefore && (strings.Contains(output, undone) || strings.Contains(output, unchanged) || f.isUnreachable) {
-		r.t.Fatalf("the host was\n%s\nand is\n%s", hostBefore, after)
-	}
-	return output
-}
-
-func (r *run) wantOutput(output string, parts ...string) {
-	for _, part := range parts {
-		if !strings.Contains(output, part) {
-			r.t.Fatalf("the output lacks %q", part)
+	}()
+	r.setUp()
+	for i, step := range steps {
+		hasPassed := t.Run(step.name, func(t *testing.T) {
+			r.t = t
+			r.random = rand.New(rand.NewPCG(seed, uint64(i)+1))
+			step.take(r)
+		})
+		if !hasPassed {
+			return
 		}
 	}
+}
+
+func pick[T any](r *run, choices ...T) T { return choices[r.random.IntN(len(choices))] }
+
+// chooses decides at random whether a step takes the described variant.
+func (r *run) chooses(variant string) bool {
+	isChosen := pick(r, false, true)
+	r.t.Logf("variant: %s: %t", variant, isChosen)
+	return isChosen
 }
 
 func (r *run) must(shell Shell, script string) string {
+	r.t.Helper()
 	output, ok := shell(script)
 	if !ok {
 		r.t.Fatalf("%s failed:\n%s", script, output)
@@ -154,4 +134,17 @@ func (r *run) must(shell Shell, script string) string {
 
 func (r *run) write(shell Shell, path, text string) {
 	r.must(shell, "cat >"+path+" <<'END'\n"+text+"\nEND")
+}
+
+func (r *run) logJournals(t *testing.T) {
+	output, _ := r.Operator("cat fleet.toml; omen status")
+	t.Logf("the operator's machine:\n%s", output)
+	script := "timeout 30 omen-agent status; tail -n 8 /run/*.log"
+	if r.HasSystemd {
+		script += "; journalctl --no-hostname -n 100 -u 'omen*' -u nginx -u shop -u blog -u store"
+	}
+	for _, h := range r.hosts {
+		output, _ := h.Shell(script)
+		t.Logf("%s:\n%s", h.Name, output)
+	}
 }
