@@ -5,6 +5,7 @@ package operator
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -77,9 +78,11 @@ func (*fakeRunner) Renew(context.Context, *fleet.Host, ...string) error { return
 // only when it renews.
 type alreadyJoinedRunner struct{ spoofingRunner }
 
-func (r *alreadyJoinedRunner) Renew(ctx context.Context, h *fleet.Host, _ ...string) error {
-	_, _, err := r.fakeRunner.Join(ctx, h, nil)
-	return err
+func (r *alreadyJoinedRunner) Join(ctx context.Context, h *fleet.Host, command []string) ([]remote.InstalledCertificate, bool, error) {
+	if slices.Contains(command, "--renew=nginx") {
+		return r.fakeRunner.Join(ctx, h, command)
+	}
+	return nil, true, nil
 }
 
 func TestApplyEnrolsPreviouslyJoinedMachine(t *testing.T) {

@@ -144,11 +144,7 @@ func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDif
 	if isPaused {
 		flags = fleet.Union(flags, "--keep-stopped")
 	}
-	var renewals []string
-	for _, name := range d.Renewals {
-		renewals = append(renewals, "--renew="+name)
-	}
-	served, _, err = a.Runner.Join(ctx, h, slices.Concat(command, flags, renewals))
+	served, _, err = a.Runner.Join(ctx, h, slices.Concat(command, flags, renewFlags(d.Renewals)))
 	if errors.Is(err, remote.ErrUnknownFlag) {
 		served, err = a.joinOldAgent(ctx, h, d, r, flags)
 	}
@@ -160,6 +156,13 @@ func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDif
 		err = a.noteIfStopped(ctx, h, r)
 	}
 	return served, err
+}
+
+func renewFlags(certificates []string) (flags []string) {
+	for _, name := range certificates {
+		flags = append(flags, "--renew="+name)
+	}
+	return flags
 }
 
 // joinOldAgent joins without the flags that an earlier omen-agent lacks, and renews in a second step.

@@ -27,12 +27,11 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, i
 	if err != nil {
 		return nil, err
 	}
-	served, _, err := a.Runner.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.JoinFlags))
-	// A join can succeed without a login if the machine had joined before, as a host that has since
-	// been removed. Force a login by renewing.
-	if err == nil && !hasLoggedIn(bao, h.Name) && bao.Err() == nil {
-		if served, err = a.renew(bao.Context(), h); err == nil {
-			_, err = a.Runner.StartAgent(bao.Context(), h)
+	served, alreadyJoined, err := a.Runner.Join(bao.Context(), h, slices.Concat(a.joinCommand, d.JoinFlags))
+	if err == nil {
+		isReturning := alreadyJoined || !hasLoggedIn(bao, h.Name)
+		if isReturning && bao.Err() == nil {
+			served, err = a.renewReturning(bao.Context(), h)
 		}
 	}
 	// The cleanup must also run after Ctrl-C.
@@ -55,6 +54,29 @@ func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, i
 		err = fmt.Errorf("%s has not logged in with the TPM %s", h.SSH, id)
 	}
 	return nil, errors.Join(err, undoErr)
+}
+
+// renewReturning renews on a machine that had joined before, as a host that has since been removed. That
+// forces a login, and replaces revoked certificates. It names the certificates in the file, because the
+// machine may have others, which have no PKI role any more.
+func (a *applier) renewReturning(ctx context.Context, h *fleet.Host) ([]remote.InstalledCertificate, error) {
+	var names []string
+	for _, cert := range h.Certificates() {
+		names = append(names, cert.Name)
+	}
+	var served []remote.InstalledCertificate
+	var err error
+	if len(names) > 0 {
+		served, _, err = a.Runner.Join(ctx, h, slices.Concat(a.joinCommand, renewFlags(names)))
+	}
+	if len(names) == 0 || errors.Is(err, remote.ErrUnknownFlag) {
+		served, err = a.renew(ctx, h, names...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	_, err = a.Runner.StartAgent(ctx, h)
+	return served, err
 }
 
 // undoTimeout limits the time spent undoing the admission of a TPM that never logged in.

@@ -258,9 +258,14 @@ func TestEnrolUndoesOnlyUnusedAdmission(t *testing.T) {
 	const approval = "PUT auth/tpm/approval/web"
 	loggedIn := openbao.Host{AKName: "00"}
 	hostCases{
-		"logged in":         {func(r *testRun) { r.Set(webPath, loggedIn) }, "[join]\n", "DELETE"},
-		"not logged in":     {nil, "DELETE auth/tpm/approval/web", "PUT joined"},
-		"joined earlier":    {nil, "[renew][join][start]", "tombstone"},
+		"logged in":      {func(r *testRun) { r.Set(webPath, loggedIn) }, "[join]\n", "DELETE"},
+		"not logged in":  {nil, "DELETE auth/tpm/approval/web", "PUT joined"},
+		"joined earlier": {nil, "[join --renew=nginx][start]", "tombstone"},
+		"old agent":      {func(r *testRun) { r.failures["join --renew=nginx"] = remote.ErrUnknownFlag }, "[renew][join][start]", ""},
+		"has logged in by itself": {func(r *testRun) {
+			r.Set(webPath, loggedIn)
+			r.alreadyJoined = true
+		}, "[join --renew=nginx][start]", "DELETE"},
 		"approved at once":  {func(r *testRun) { r.Set(approval, openbao.Fields{"approved": true}) }, "DELETE " + webPath, ""},
 		"unreadable record": {func(r *testRun) { r.Set(webPath, baostub.Broken()) }, "[join]\n", "DELETE"},
 		"only another host logged in": {func(r *testRun) {
@@ -269,8 +274,8 @@ func TestEnrolUndoesOnlyUnusedAdmission(t *testing.T) {
 		}, "DELETE", ""},
 		"approval fails":         {func(r *testRun) { r.Set(approval, baostub.Broken()) }, "storage failed", "[join]"},
 		"approval is denied":     {func(r *testRun) { r.Set(approval, baostub.Denied()) }, "PUT " + webPath, ""},
-		"join fails":             {func(r *testRun) { r.fail("join") }, "DELETE", "[renew]"},
-		"renewal fails":          {func(r *testRun) { r.fail("renew") }, "DELETE", "[start]"},
+		"join fails":             {func(r *testRun) { r.fail("join") }, "DELETE", "renew"},
+		"renewal fails":          {func(r *testRun) { r.fail("join --renew=nginx") }, "DELETE", "[start]"},
 		"file lists the TPM":     {func(r *testRun) { r.host.TPM = webTPM }, "[join]", approval},
 		"read error is reported": {func(r *testRun) { r.Set(webPath, baostub.Broken()) }, "storage failed", "has not logged in"},
 		"role has no approvals": {func(r *testRun) {
