@@ -99,9 +99,9 @@ func (r *run) hangDuringCommand(actions string, duration time.Duration) {
 }
 
 // hangUntilExpiry lets the hook hang in omen-agent's own renewal, so that the certificate expires
-// within reloadLimit.
+// within reloadLimit. It uses the second host, where no other certificate reloads nginx.
 func (r *run) hangUntilExpiry() {
-	original, h := r.file, pick(r, r.hosts...)
+	original, h := r.file, r.hosts[1]
 	hooked := r.withHook(original, target{h.index, nginx})
 	hooked.shortLived = hooked.hooked
 	r.converge(hooked)
@@ -111,6 +111,9 @@ func (r *run) hangUntilExpiry() {
 	r.checkStatusAfter(expiry.Add(-2 * time.Minute))
 	r.awaitHang(h)
 	r.checkStatusAfter(expiry)
+	if r.observe().sites[h.server(nginx).sites[0]].err == nil {
+		r.t.Fatal("the site's certificate has not expired, so this step has tested nothing")
+	}
 	r.endHang(h)
 	r.converge(original)
 }
