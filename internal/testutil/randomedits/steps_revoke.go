@@ -39,6 +39,10 @@ func (r *run) loseHost() {
 	r.omen(readmit, "--yes", revoked.Name)
 	lost.isLost = false
 	r.mayFollowHints()
+	if revoked == lost && readmit == "unban" {
+		// Omen can prune the host's leftover certificate only after the host has enrolled and reported it.
+		r.wantSuccess(r.apply(next, lost.Name))
+	}
 	r.converge(next, lost.Name, other.Name)
 }
 
