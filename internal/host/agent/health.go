@@ -117,11 +117,14 @@ func (s *State) observePorts(ctx context.Context, f *facts, probeSet probeFunc) 
 }
 
 func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
-	if _, isSkipped := finding.NotChecked(); isSkipped {
-		return
-	}
 	isThis := func(d install.UnverifiedCertificate) bool { return d.Certificate == c.Name }
 	isUnverified := slices.ContainsFunc(s.Unverified, isThis)
+	if reason, isSkipped := finding.NotChecked(); isSkipped {
+		if !isUnverified {
+			s.Unverified = append(s.Unverified, install.UnverifiedCertificate{Certificate: c.Name, Reason: reason})
+		}
+		return
+	}
 	setMapEntry(&f.services, c.Name, serviceFacts{probe: &finding})
 	if c.reloading {
 		return

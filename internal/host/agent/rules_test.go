@@ -111,6 +111,16 @@ func TestReloadExcusesServiceForLimitedTime(t *testing.T) {
 	}
 }
 
+func TestSkippedProbeIsNeitherSuccessNorFault(t *testing.T) {
+	s := &State{Status: &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "web", Serial: "01"}}}}}
+	f := new(facts)
+	s.addProbe(f, &s.Certificates[0], install.Finding{Detail: "not checked: no real name"})
+	s.assessServices(f)
+	if s.Certificates[0].Observed != observed.Installed || len(s.Alarms) > 0 || len(s.Unverified) != 1 {
+		t.Errorf("got %+v", s.Status)
+	}
+}
+
 // At boot, an enabled unit is inactive until omen-agent is ready.
 func TestEnabledUnitGetsTimeToStart(t *testing.T) {
 	for _, isEnabled := range []bool{true, false} {
