@@ -58,7 +58,7 @@ func awaitNewCertificate(ctx context.Context, hs *hostState, next snapshot, svc 
 		return servedErr
 	})
 	if err != nil && svc.initialState.wasStopped() {
-		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil {
+		if aliveErr := svc.controller.Alive(ctx); errors.Is(aliveErr, service.ErrNotRunning) {
 			return nil, aliveErr // the start has failed, whatever responds on the port
 		}
 	}

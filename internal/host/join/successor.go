@@ -128,12 +128,12 @@ func (s succession) works() bool {
 
 func (s succession) failure() error {
 	unit := agent.UnitOf(s.successor.Config)
-	reason := unit + " has failed"
+	reason := unit + " does not stay running"
 	if s.unverified != nil {
-		reason += ": " + s.unverified.Reason
+		reason = s.unverified.Reason
 	}
 	hint := "fix the cause, and run the same command again. To see the unit's log, run: " + termsafe.Command("journalctl", "-u", unit)
-	return step.Wrap(agent.StepProbe, "", errhint.Errorf(hint, "%s cannot replace %s, because %s", s.successor.Profile, s.predecessor.Profile, reason))
+	return step.Wrap(agent.StepProbe, "", errhint.Errorf(hint, "%s has failed, and cannot replace %s: %s", s.successor.Profile, s.predecessor.Profile, reason))
 }
 
 // possiblePredecessors returns the certificates that a change may delete only after [Join.checkSuccessors].

@@ -34,7 +34,7 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 		wantKept                           bool
 	}{
 		"works":                  {state: "active", isVerified: true},
-		"failed":                 {state: "failed", force: true, wantErr: "next.service has failed", wantKept: true},
+		"failed":                 {state: "failed", force: true, wantErr: "has failed, and cannot replace", wantKept: true},
 		"not configured yet":     {state: "active", wantKept: true},
 		"forced":                 {state: "active", force: true},
 		"unrelated failure":      {state: "failed", isVerified: true},
