@@ -38,6 +38,7 @@ func isLeftDown(ctx context.Context, svc *managedService) bool {
 	if !svc.initialState.hookUnitRan {
 		return false
 	}
+	ctx = context.WithoutCancel(ctx) // an interruption must not make a stopped unit look intact
 	status, err := service.StatusOf(ctx, svc.hookUnit)
 	switch {
 	case err != nil, status.Activity == service.Running, status.Activity == service.Starting:
@@ -56,7 +57,7 @@ func checkNotLeftDown(ctx context.Context, svc *managedService) error {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("%s has stopped %s: %w", svc.reload.Command[0], svc.hookUnit.Name(), service.ErrNotRunning)
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond) // a controller reports no events, so poll
 	}
 	return nil
 }

@@ -85,6 +85,11 @@ func TestJournalKeepsStateOfProfileUnit(t *testing.T) {
 
 		systemd.SetUnit("web.service", nil)
 		svc.initialState = observationFromJournal(svc, must.Get(peekJournal(f.hs.config))(t).Reload.Before)
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		if isLeftDown(canceled, svc) != (want != "") {
+			t.Errorf("%s before the hook: an interruption changes the result", state)
+		}
 		must.OK(t, startIfLeftDown(t.Context(), f.hs, svc))
 		if got := systemd.TakeCalls(); got != want {
 			t.Errorf("%s before the hook: got %q", state, got)

@@ -48,13 +48,16 @@ func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []age
 		if err != nil {
 			return nil, err
 		}
+		if err := ctx.Err(); err != nil { // an interrupted check reports a failed successor as unknown
+			return nil, err
+		}
 		successions := j.findSuccessions(before, status)
 		held, err = j.checkSuccessions(successions)
 		allInUse := !slices.ContainsFunc(successions, func(s succession) bool { return s.successor.Observed != observed.InUse })
 		if err != nil || allInUse || time.Now().After(deadline) {
 			return held, err
 		}
-		time.Sleep(successorSettleTime / 6)
+		time.Sleep(successorSettleTime / 6) // Health reports no events, so poll
 	}
 }
 

@@ -3,6 +3,7 @@
 package join
 
 import (
+	"context"
 	"crypto/x509"
 	"os"
 	"strings"
@@ -59,6 +60,11 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 			before := string(must.Get(os.ReadFile(f.ConfigPath))(t)) + webTable + "service.action = 'restart'\n" + successorTable
 			writeFile(t, f.ConfigPath, before)
 			f.Customization = Customization{Settings: must.Get(settings.Parse("alarm.command = ['/bin/true']"))(t), Remove: []string{"tls-client"}, Force: tc.force}
+
+			canceled, cancel := context.WithCancel(t.Context())
+			cancel()
+			_, err := f.checkSuccessors(canceled, must.Get(f.loadAgent())(t), nil)
+			wantError(t, err, "canceled")
 
 			result, err := f.Run(t.Context())
 			wantError(t, err, tc.wantErr)
