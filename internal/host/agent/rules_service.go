@@ -127,7 +127,7 @@ func (s *State) pendingReload(name string) *Reloading {
 	return nil
 }
 
-// reloadGracePeriod is how long a running reload command excuses the state of its service.
+// reloadGracePeriod limits the time for which a running reload command excuses the state of its service.
 const reloadGracePeriod = 5 * time.Minute
 
 // isExcused reports whether a service can still be expected to load its new certificate in time.

@@ -26,12 +26,12 @@ import (
 // errSuccessorPending means that a successor has not failed, but has not been seen to work either.
 var errSuccessorPending = errors.New("its successor is not in use yet")
 
-// successorSettleTime is how long a new service without a successful probe is watched. systemd considers most
+// successorSettleTime limits the watch on a new service without a successful probe. systemd considers most
 // services started before they have read any file.
 const successorSettleTime = 3 * time.Second
 
-// A succession pairs a certificate that is being removed with the current state of a successor.
-type succession struct {
+// A takeover pairs a certificate that is being removed with the current state of a successor.
+type takeover struct {
 	predecessor, successor agent.Certificate
 	unverified             *install.UnverifiedCertificate // nil unless the successor is unverified
 }
@@ -51,9 +51,9 @@ func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []age
 		if err := ctx.Err(); err != nil { // an interrupted check reports a failed successor as unknown
 			return nil, err
 		}
-		successions := j.findSuccessions(before, status)
-		held, err = j.checkSuccessions(successions)
-		allInUse := !slices.ContainsFunc(successions, func(s succession) bool { return s.successor.Observed != observed.InUse })
+		takeovers := j.findTakeovers(before, status)
+		held, err = j.checkTakeovers(takeovers)
+		allInUse := !slices.ContainsFunc(takeovers, func(s takeover) bool { return s.successor.Observed != observed.InUse })
 		if err != nil || allInUse || time.Now().After(deadline) {
 			return held, err
 		}
@@ -61,17 +61,17 @@ func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []age
 	}
 }
 
-func (c Customization) findSuccessions(before []agent.Certificate, now *agent.Status) (found []succession) {
+func (c Customization) findTakeovers(before []agent.Certificate, now *agent.Status) (found []takeover) {
 	for _, old := range before {
 		for _, next := range now.Certificates {
 			if !c.removes(old.Config) || c.removes(next.Config) {
 				continue
 			}
-			s := succession{predecessor: old, successor: next}
+			s := takeover{predecessor: old, successor: next}
 			if i := slices.IndexFunc(now.Unverified, func(u install.UnverifiedCertificate) bool { return u.Certificate == next.Name }); i >= 0 {
 				s.unverified = &now.Unverified[i]
 			}
-			if s.isTakeover(before) {
+			if s.sharesPortOrNewName(before) {
 				found = append(found, s)
 			}
 		}
@@ -79,7 +79,7 @@ func (c Customization) findSuccessions(before []agent.Certificate, now *agent.St
 	return found
 }
 
-func (s succession) isTakeover(before []agent.Certificate) bool {
+func (s takeover) sharesPortOrNewName(before []agent.Certificate) bool {
 	old, next := s.predecessor.Config, s.successor.Config
 	switch port := probe.Port(old.Service.Probe); {
 	case old.Profile != config.General, next.Profile != config.General:
@@ -109,9 +109,9 @@ func coversName(cert, other *install.Inspected) bool {
 	return slices.ContainsFunc(x509util.AltNames(other.Presented[0]), func(name string) bool { return cert.Presented[0].VerifyHostname(name) == nil })
 }
 
-func (c Customization) checkSuccessions(successions []succession) (held map[string]error, err error) {
+func (c Customization) checkTakeovers(takeovers []takeover) (held map[string]error, err error) {
 	held = map[string]error{}
-	for _, s := range successions {
+	for _, s := range takeovers {
 		switch {
 		case s.successor.Observed.HasFailed():
 			return nil, s.failure()
@@ -122,14 +122,14 @@ func (c Customization) checkSuccessions(successions []succession) (held map[stri
 	return held, nil
 }
 
-func (s succession) works() bool {
+func (s takeover) works() bool {
 	if s.successor.Config.Service.Probe != "" {
 		return s.successor.Observed == observed.InUse
 	}
 	return s.successor.Observed == observed.Installed && s.unverified == nil
 }
 
-func (s succession) failure() error {
+func (s takeover) failure() error {
 	unit := agent.UnitOf(s.successor.Config)
 	reason := unit + " does not stay running"
 	if s.unverified != nil {

@@ -98,8 +98,8 @@ func TestSuccessorTakesPortOrName(t *testing.T) {
 		"another site": {next: server("old", ":443", "b.example.test")},
 		"unrelated":    {next: server("new", ":8443", "b.example.test")},
 	} {
-		s := succession{predecessor: server("old", ":443", "a.example.test"), successor: tc.next}
-		if got := s.isTakeover(nil); got != tc.want {
+		s := takeover{predecessor: server("old", ":443", "a.example.test"), successor: tc.next}
+		if got := s.sharesPortOrNewName(nil); got != tc.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

@@ -31,7 +31,7 @@ type Revocation struct {
 	BlocksRemoval bool `json:"-"`
 }
 
-// ListedCertificate is a valid certificate that is left for the operator to judge.
+// ListedCertificate is a valid certificate that is left for the operator to check.
 type ListedCertificate struct {
 	openbao.IssuedCertificate
 	Hosts      []string `json:"hosts"`                 // other hosts whose roles allow it, or that report it

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// A status is what Omen's status commands say after a fresh report.
+// A status holds the output of Omen's status commands after a fresh report.
 type status struct {
 	Healthy  int       `json:"healthy"`
 	Findings []finding `json:"findings"`
@@ -45,6 +45,7 @@ func (r *run) readStatus() status {
 		if output, ok := h.Shell("timeout 60 omen-agent report"); !ok {
 			agent.reportError = "omen-agent report has failed: " + output
 		}
+		// The rules check the JSON instead of the exit code, and decode fails without any JSON.
 		r.decode(r.must(h.Shell, "timeout 60 omen-agent status --json 2>/dev/null || true"), &agent)
 		r.t.Logf("omen-agent status on %s: %s %v %s", h.Name, agent.Level, agent.Certificates, agent.reportError)
 		s.agents[h] = agent

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// reloadLimit is how long a running reload excuses its service.
+// reloadLimit limits the time for which a running reload excuses its service.
 const reloadLimit = 5 * time.Minute
 
 // A snapshot has Omen's status and the facts at one time.

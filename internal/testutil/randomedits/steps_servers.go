@@ -11,7 +11,7 @@ func (r *run) stopServer() {
 	r.converge(r.nextFile())
 }
 
-// replaceServer gives the blog's name and port to another server, in one edit.
+// replaceServer moves the blog's name and port to another server, in one edit.
 func (r *run) replaceServer() {
 	h, next := r.hosts[0], r.file
 	next.blogServer = map[string]string{blog: store, store: blog}[r.file.blogServer]
