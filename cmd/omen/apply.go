@@ -22,6 +22,7 @@ import (
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -172,11 +173,11 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Ro
 }
 
 func (c *applyCommand) explainFailedWait(w io.Writer, drifted, blocked []string) {
-	late := fleet.Subtract(drifted, blocked...)
+	late := lists.Subtract(drifted, blocked...)
 	if len(late) > 0 {
 		termsafe.Fprintf(w, "omen: timed out after %s waiting for %s to report the new configuration\n", fleet.FormatLifetime(time.Duration(c.Wait)), strings.Join(late, ", "))
 	}
-	if skipped := fleet.Subtract(drifted, late...); len(skipped) > 0 {
+	if skipped := lists.Subtract(drifted, late...); len(skipped) > 0 {
 		termsafe.Fprintf(w, "omen: did not wait for %s, because a quarantined or disabled host cannot report\n", strings.Join(skipped, ", "))
 	}
 }
@@ -330,7 +331,7 @@ func printFailures(w io.Writer, results ...*rollout.Result) {
 	for _, r := range results {
 		if r.Err != nil {
 			reason := formatFailure(r)
-			reasons = fleet.Union(reasons, reason)
+			reasons = lists.Union(reasons, reason)
 			hosts[reason] = append(hosts[reason], r.Host)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/admin"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -44,7 +44,7 @@ func (c *promoteCommand) Run(s *session, bao *openbao.Client) error {
 	if p.Err() == nil {
 		printBootChanges(s.stderr, boots)
 	}
-	refused := fleet.Filter(slices.Sorted(maps.Keys(boots)), func(name string) bool { return !boots[name].Accepted })
+	refused := lists.Filter(slices.Sorted(maps.Keys(boots)), func(name string) bool { return !boots[name].Accepted })
 	return c.runPlanAndRenew(s, p, c.Yes, refused)
 }
 
@@ -58,8 +58,8 @@ func printBootChanges(w io.Writer, boots map[string]*openbao.BootVerdict) {
 			lines = append(lines, boots[name].Signed.Describe()...)
 		}
 		for _, change := range lines {
-			changes = fleet.Union(changes, change)
-			hosts[change] = fleet.Union(hosts[change], name)
+			changes = lists.Union(changes, change)
+			hosts[change] = lists.Union(hosts[change], name)
 		}
 	}
 	var heading []string
@@ -78,7 +78,7 @@ func describePromotedBoot(b openbao.BootVerdict) []string {
 		return signed
 	}
 	if len(b.Changes) > 0 { // they say more than the PCR digest, which differs between hosts
-		b.Findings = fleet.Filter(b.Findings, func(f bootpolicy.Finding) bool { return f.Check != bootpolicy.PCRValues || f.PCR != nil })
+		b.Findings = lists.Filter(b.Findings, func(f bootpolicy.Finding) bool { return f.Check != bootpolicy.PCRValues || f.PCR != nil })
 	}
 	if len(b.Findings)+len(b.Changes) == 0 {
 		return []string{"no change is on record"}

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -66,8 +66,8 @@ func (a *adviceList) take(f *health.Finding) []string {
 	if i := slices.IndexFunc(a.findings, func(other *health.Finding) bool { return strings.Contains(other.Hint, "("+f.Command+")") }); i >= 0 && f.Command != "" {
 		f = a.findings[i]
 	}
-	lines := fleet.Subtract(append(strings.Split(f.Hint, "\n"), f.LabeledCommand()), "")
-	lines = fleet.Subtract(lines, a.taken...)
+	lines := lists.Subtract(append(strings.Split(f.Hint, "\n"), f.LabeledCommand()), "")
+	lines = lists.Subtract(lines, a.taken...)
 	a.taken = append(a.taken, lines...)
 	return lines
 }

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -47,7 +48,7 @@ func (c *renewCommand) Run(s *session) error {
 	client := &remote.Client{OnWait: s.printWait}
 	var results []renewResult
 	var failed []string
-	for _, name := range fleet.Union(nil, c.Hosts...) {
+	for _, name := range lists.Union(nil, c.Hosts...) {
 		termsafe.Fprintf(s.stderr, "Renewing on %s...\n", name)
 		result := renewResult{Host: name}
 		if err := renewUnlessPaused(s.ctx, client, file.Find(name)); err != nil {

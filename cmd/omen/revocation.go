@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/admin"
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -35,7 +35,7 @@ func printRevokedCertificates(w io.Writer, r *admin.Revocation) {
 
 // whyNotRevoked returns the reason, and the condition under which it is safe to revoke the certificate.
 func whyNotRevoked(c admin.ListedCertificate) string {
-	others := fleet.Subtract(c.ReportedBy, c.SelectedReporters...)
+	others := lists.Subtract(c.ReportedBy, c.SelectedReporters...)
 	selected := strings.Join(c.SelectedReporters, " and ")
 	switch {
 	case len(others) > 0:
@@ -67,7 +67,7 @@ func printUnexplained(w io.Writer, certificates []admin.ListedCertificate) {
 	// A removal cannot be repeated with --json, so name a command that still works afterwards.
 	var commands []string
 	for _, c := range certificates[shown:] {
-		commands = fleet.Union(commands, termsafe.Command("bao", "list", "-detailed", c.Mount+"/certs/detailed"))
+		commands = lists.Union(commands, termsafe.Command("bao", "list", "-detailed", c.Mount+"/certs/detailed"))
 	}
 	if len(commands) > 0 {
 		termsafe.Fprintf(w, "  and %d more, which --json includes. To list all stored certificates: %s\n", len(certificates)-shown, strings.Join(commands, " && "))

@@ -27,6 +27,7 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/proxy"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -162,7 +163,7 @@ func TestSelectedReadAgreesWithWholeRead(t *testing.T) {
 		all := r.diff(t)
 		r.OnlyHosts = []string{"web"}
 		one := r.diff(t)
-		drifts := fleet.Filter(all.Drifts, func(d *fleet.Drift) bool { return d.Host == "web" })
+		drifts := lists.Filter(all.Drifts, func(d *fleet.Drift) bool { return d.Host == "web" })
 		if !reflect.DeepEqual(one.Hosts, all.Hosts) || !reflect.DeepEqual(one.Drifts, drifts) {
 			t.Errorf("%s: the plans differ:\n%+v\n%+v", want, one, all)
 		}

@@ -16,10 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -81,7 +81,7 @@ func TestManyPullHostsChangeStateAtOnce(t *testing.T) {
 	checkAll := func(want keylimestate.State) {
 		t.Helper()
 		state := c.fleetState()
-		matching := fleet.Filter(state.Hosts, func(h keylimestate.Host) bool { return h.Active && h.Status.State == want })
+		matching := lists.Filter(state.Hosts, func(h keylimestate.Host) bool { return h.Active && h.Status.State == want })
 		if !state.Poll.IsCurrent() || len(matching) != hosts {
 			t.Fatalf("%d hosts are active and %s after the poll %+v", len(matching), want, state.Poll)
 		}

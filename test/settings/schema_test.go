@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // schemaKeys returns the path of each value that a JSON schema allows, such as host.*.ttl. An
@@ -33,10 +34,10 @@ func schemaKeys(path string, schema map[string]any) []string {
 func TestEveryKeyHasATest(t *testing.T) {
 	keys := schemaKeys("", fleet.Schema())
 	covered := slices.Sorted(maps.Keys(testsByKey()))
-	for _, key := range fleet.Subtract(keys, covered...) {
+	for _, key := range lists.Subtract(keys, covered...) {
 		t.Errorf("no test shows that %s has an effect: add it to testsByKey", key)
 	}
-	for _, key := range fleet.Subtract(covered, keys...) {
+	for _, key := range lists.Subtract(covered, keys...) {
 		t.Errorf("testsByKey has %s, but the schema does not", key)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/signedboot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -134,7 +135,7 @@ func (p *promotion) addToRecord(h openbao.Host, verdict *openbao.BootVerdict) {
 			openbao.Write(fleet.SignedBootPath(path), openbao.Fields{"accept": verdict.SignedID}))
 	}
 	if len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, verdict.State.PCRDigest) {
-		digests := fleet.Union(h.PCRDigests, verdict.State.PCRDigest)
+		digests := lists.Union(h.PCRDigests, verdict.State.PCRDigest)
 		p.Add("accept the current boot state of "+h.Name+", and keep accepting its previous one",
 			openbao.Write(path, openbao.Fields{"pcr_digests": digests[max(0, len(digests)-maxPinnedStates):]}))
 	}

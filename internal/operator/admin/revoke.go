@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/condition"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -66,7 +66,7 @@ func Revoke(bao *openbao.Client, names ...string) (*plan.Plan, *Revocation) {
 	r.describeUnsearched(search)
 	var mounts []string
 	for _, issued := range r.classify(search.Found, names) {
-		mounts = fleet.Union(mounts, issued.Mount)
+		mounts = lists.Union(mounts, issued.Mount)
 		p.Add("revoke the certificate "+issued.Serial, issued.Revoke()).Action = func(*openbao.Client) error {
 			r.Revoked = append(r.Revoked, issued)
 			return nil
@@ -87,13 +87,13 @@ func Revoke(bao *openbao.Client, names ...string) (*plan.Plan, *Revocation) {
 func (r *Revocation) classify(certificates []snapshot.FoundCertificate, names []string) (toRevoke []openbao.IssuedCertificate) {
 	isSelected := func(host string) bool { return slices.Contains(names, host) }
 	for _, found := range certificates {
-		others := fleet.Subtract(fleet.Union(found.Owners, found.Reporters...), names...)
+		others := lists.Subtract(lists.Union(found.Owners, found.Reporters...), names...)
 		listed := ListedCertificate{
 			IssuedCertificate: found.IssuedCertificate,
 			Hosts:             append([]string{}, others...), // never null in JSON
 			ReportedBy:        found.Reporters,
 			Command:           found.Revoke().String() + " && " + termsafe.Command("bao", "read", found.Mount+"/crl/rotate"),
-			SelectedReporters: fleet.Filter(found.Reporters, isSelected),
+			SelectedReporters: lists.Filter(found.Reporters, isSelected),
 		}
 		matchesRole := slices.ContainsFunc(found.Owners, isSelected)
 		switch {

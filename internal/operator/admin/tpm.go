@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -24,7 +25,7 @@ func ReplaceTPM(bao *openbao.Client, name, tpm string) *plan.Plan {
 		return p
 	}
 	p.Add("replace the TPM of "+name+" with "+string(id), openbao.Write(bao.HostPath(name)+"/replace", openbao.Fields{"tpm_ids": string(id)}))
-	for _, old := range fleet.Subtract(h.TPMIDs, id) {
+	for _, old := range lists.Subtract(h.TPMIDs, id) {
 		p.Notef("the previous TPM, %s, will be banned. To lift the ban later: %s", old, termsafe.Command("omen", "unban", string(old)))
 	}
 	if len(h.PCRDigests) > 0 {

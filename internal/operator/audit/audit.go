@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -97,7 +98,7 @@ func (a *auditor) read() {
 	}
 	a.entities = openbao.ParallelMap(a.hosts, a.bao.Entities)
 	a.roles = a.bao.Roles(a.bao.PKIMounts, func(string) bool { return true })
-	names := fleet.Subtract(a.bao.ListKeys("sys/policies/acl"), "root")
+	names := lists.Subtract(a.bao.ListKeys("sys/policies/acl"), "root")
 	for i, rules := range openbao.ParallelMap(names, a.bao.Policy) {
 		a.policies[names[i]] = rules
 	}
@@ -108,7 +109,7 @@ func (a *auditor) read() {
 func (a *auditor) noteHiddenMounts() {
 	child := a.bao.Child()
 	all := openbao.Get[openbao.Mounts](child, "sys/mounts").PathsOfType("pki")
-	if child.Err() != nil || len(fleet.Subtract(all, a.bao.PKIMounts...)) > 0 {
+	if child.Err() != nil || len(lists.Subtract(all, a.bao.PKIMounts...)) > 0 {
 		a.result.Notes = append(a.result.Notes, "your token may not see every PKI mount, so only these were checked: "+
 			strings.Join(a.bao.PKIMounts, ", ")+". To check all mounts, use an administrator's token")
 	}
@@ -138,7 +139,7 @@ func (a *auditor) checkDuplicateNames() {
 
 // checkWildcards finds hosts' wildcards that cover OpenBao's address, a Keylime server or another host's name.
 func (a *auditor) checkWildcards() {
-	roles := fleet.Filter(a.roles, func(r *pkirole.Role) bool { return a.isHost[r.Host()] })
+	roles := lists.Filter(a.roles, func(r *pkirole.Role) bool { return a.isHost[r.Host()] })
 	if !slices.ContainsFunc(roles, func(r *pkirole.Role) bool { return len(r.Wildcards()) > 0 }) {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -49,7 +50,7 @@ func (a *auditor) checkSignerPathLimits(cas []*openbao.CA) {
 	var mounts []string
 	for _, role := range a.roles {
 		if a.isHost[role.Host()] {
-			mounts = fleet.Union(mounts, role.Mount)
+			mounts = lists.Union(mounts, role.Mount)
 		}
 	}
 	for _, ca := range cas {

@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -35,7 +36,7 @@ func (a *auditor) checkRestrictedAccess() {
 		if requirement == nil {
 			continue
 		}
-		roles = fleet.Union(roles, requirement.Role)
+		roles = lists.Union(roles, requirement.Role)
 		if names := a.identityPolicies(a.entities[i], cache); len(names) > 0 {
 			a.addFinding(KindRestriction, "remove the policies from the host's identity entity and its groups, and add the rules that it needs to its own policy",
 				"%s keeps the policies %s while it is restricted, because they come from its identity", h.Name, strings.Join(names, ", "))
@@ -91,7 +92,7 @@ func (a *auditor) checkDefaultPolicy(role string) {
 func extraPaths(rules openbao.Rules, isExpected func(openbao.Rule) bool) (paths []string) {
 	for _, r := range rules {
 		if !isExpected(r) && !slices.Contains(r.Capabilities, "deny") {
-			paths = fleet.Union(paths, r.Path)
+			paths = lists.Union(paths, r.Path)
 		}
 	}
 	return paths

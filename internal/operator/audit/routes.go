@@ -11,10 +11,10 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -41,7 +41,7 @@ func (a *auditor) findRoutes() {
 	issuers := map[string][]string{}
 	for _, mount := range a.bao.PKIMounts {
 		for id, issuer := range a.bao.Issuers(mount) {
-			issuers[mount] = fleet.Union(issuers[mount], openbao.ConcatPaths([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
+			issuers[mount] = lists.Union(issuers[mount], openbao.ConcatPaths([]string{mount + "/issuer/"}, id+"/", cmp.Or(issuer.Name, id)+"/", "default/")...)
 		}
 	}
 	for _, r := range a.roles {
@@ -123,7 +123,7 @@ func (a *auditor) candidateRoutes(rules openbao.Rules) (routes []route) {
 	for _, rule := range rules {
 		if rule.AllowsWrite() {
 			routes = append(routes, a.routesByPath[rule.Path]...)
-			names = fleet.Union(names, path.Base(rule.Path))
+			names = lists.Union(names, path.Base(rule.Path))
 		}
 	}
 	if slices.ContainsFunc(rules, func(rule openbao.Rule) bool { return rule.AllowsWrite() && !rule.IsLiteral() }) {
@@ -164,15 +164,15 @@ func (a *auditor) checkHostPolicies() {
 // login roles, entities and groups. Lookups of roles and groups are stored in cache.
 func (a *auditor) policiesOf(h openbao.Host, entities []*openbao.Entity, cache map[string][]string) []string {
 	names := []string{attest.HostPolicy(h.Name)}
-	names = fleet.Union(names, lookUpPolicies(cache, "role ", h.Roles, a.bao.RolePolicies)...)
-	return fleet.Union(names, a.identityPolicies(entities, cache)...)
+	names = lists.Union(names, lookUpPolicies(cache, "role ", h.Roles, a.bao.RolePolicies)...)
+	return lists.Union(names, a.identityPolicies(entities, cache)...)
 }
 
 // identityPolicies returns the names of the policies of some entities and their groups.
 func (a *auditor) identityPolicies(entities []*openbao.Entity, cache map[string][]string) (names []string) {
 	for _, e := range entities {
-		names = fleet.Union(names, e.Policies...)
-		names = fleet.Union(names, lookUpPolicies(cache, "group ", slices.Concat(e.GroupIDs, e.InheritedGroupIDs), a.bao.GroupPolicies)...)
+		names = lists.Union(names, e.Policies...)
+		names = lists.Union(names, lookUpPolicies(cache, "group ", slices.Concat(e.GroupIDs, e.InheritedGroupIDs), a.bao.GroupPolicies)...)
 	}
 	return names
 }
@@ -183,7 +183,7 @@ func lookUpPolicies(cache map[string][]string, kind string, keys []string, read 
 		if _, ok := cache[kind+key]; !ok {
 			cache[kind+key] = read(key)
 		}
-		names = fleet.Union(names, cache[kind+key]...)
+		names = lists.Union(names, cache[kind+key]...)
 	}
 	return names
 }

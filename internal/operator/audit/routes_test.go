@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // The test writes one policy per path, and expects a finding for exactly the dangerous paths.
@@ -86,7 +87,7 @@ func TestAuditClassifiesAllWritablePaths(t *testing.T) {
 		}
 	}
 	must.OK(t, bao.Err())
-	if !fleet.SameSet(known, writable) {
-		t.Errorf("in no table: %q\nnot in OpenBao: %q", fleet.Subtract(writable, known...), fleet.Subtract(known, writable...))
+	if !lists.SameSet(known, writable) {
+		t.Errorf("in no table: %q\nnot in OpenBao: %q", lists.Subtract(writable, known...), lists.Subtract(known, writable...))
 	}
 }

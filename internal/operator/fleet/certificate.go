@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -39,7 +40,7 @@ func (h *Host) Certificates() []Certificate {
 // servers, also the host's address and the loopback names.
 func (h *Host) namesFor(c program.Certificate, listed []string) []string {
 	if c.Keylime && c.Usage == program.UsageServer {
-		listed = Union(listed, cmp.Or(h.Address, "localhost"), "localhost", "127.0.0.1", "::1")
+		listed = lists.Union(listed, cmp.Or(h.Address, "localhost"), "localhost", "127.0.0.1", "::1")
 	}
 	return slices.Clone(listed)
 }

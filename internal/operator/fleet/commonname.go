@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -18,7 +19,7 @@ const orderMarker = "# the common names of this host follow the fleet file\n"
 
 // commonNameCandidates returns the names of which omen-agent makes the first the common name.
 func commonNameCandidates(names []string) []string {
-	return Filter(names, func(name string) bool {
+	return lists.Filter(names, func(name string) bool {
 		_, err := netip.ParseAddr(name)
 		return err != nil && !strings.Contains(name, "/") && name != "localhost" && len(name) <= 64
 	})
@@ -33,10 +34,10 @@ func (c *comparison) planCommonName(d *HostDiff, cert Certificate, current []str
 		return cert.Names
 	}
 	isRequested := strings.Contains(c.observed.Policies[d.Host], orderMarker) || slices.Contains(c.options.NamedHosts, d.Host)
-	if !isRequested && SameSet(commonNameCandidates(current), commonNameCandidates(cert.Names)) {
+	if !isRequested && lists.SameSet(commonNameCandidates(current), commonNameCandidates(cert.Names)) {
 		d.keepsOldOrder = true
 		c.warnf(`%s: the common name for %s is %s, but the file lists %s first. To change it, run "%s"`, d.Host, cert.Name, from, to, termsafe.Command("omen", "apply", d.Host))
-		return Union([]string{from}, cert.Names...)
+		return lists.Union([]string{from}, cert.Names...)
 	}
 	d.addDetail("%s: change the common name to %s", cert.Name, to)
 	d.certsWithChangedNames = append(d.certsWithChangedNames, cert.Name)

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -58,7 +59,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	if len(observed.OnlyHosts) > 0 {
 		c.findReleasingHosts()
 	}
-	for _, h := range Filter(f.Hosts, observed.Covers) {
+	for _, h := range lists.Filter(f.Hosts, observed.Covers) {
 		if d := c.planHost(h); len(d.NameReleases)+len(d.Withdrawals)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}

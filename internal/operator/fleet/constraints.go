@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -43,7 +44,7 @@ func isInDomain(name, domain string) bool {
 // of the first constrained CA in chain. It returns "" if no CA lists a domain other than localhost.
 func permittedDomainsSuffix(chain []*x509.Certificate) string {
 	for _, ca := range chain {
-		if domains := Subtract(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
+		if domains := lists.Subtract(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
 			return " (the CA is valid only for " + strings.Join(domains, ", ") + ")"
 		}
 	}

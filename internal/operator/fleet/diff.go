@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Diff describes how OpenBao and the hosts differ from a fleet file, and holds the changes that
@@ -158,7 +159,7 @@ func (diff *Diff) OutOfSyncHosts() []string {
 
 // SSHHosts returns the hosts that "omen apply" connects to over SSH.
 func (diff *Diff) SSHHosts() []*HostDiff {
-	return Filter(diff.Hosts, func(d *HostDiff) bool { return d.SSH != "" })
+	return lists.Filter(diff.Hosts, func(d *HostDiff) bool { return d.SSH != "" })
 }
 
 // Changes returns all requests to OpenBao, ordered so that a name never belongs to two hosts at the
@@ -190,7 +191,7 @@ func (d *HostDiff) Lines() []string {
 	if d.PreviousName != "" {
 		lines = slices.Insert(lines, 0, "rename from "+d.PreviousName)
 	}
-	lines = Subtract(lines, "")
+	lines = lists.Subtract(lines, "")
 	if len(lines) == 0 {
 		return []string{"update its records in OpenBao"}
 	}

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -125,7 +126,7 @@ func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any)
 
 // addRenewalDrift records a drift that renewing the named certificate fixes.
 func (dc *driftCollector) addRenewalDrift(certificate, hint, format string, args ...any) *Drift {
-	dc.renewals = Union(dc.renewals, certificate)
+	dc.renewals = lists.Union(dc.renewals, certificate)
 	drift := dc.addDrift(true, hint, format, args...)
 	dc.fixedByRenewal = append(dc.fixedByRenewal, drift)
 	return drift

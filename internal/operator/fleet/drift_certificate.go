@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -80,7 +81,7 @@ func (dc *driftCollector) compareContent(cert Certificate, installed condition.C
 		}
 	}
 	if role := dc.observed.Roles[dc.observed.rolePath(cert)]; role != nil && role.MaxLifetime() != cert.TTL {
-		dc.renewals = Union(dc.renewals, cert.Name)
+		dc.renewals = lists.Union(dc.renewals, cert.Name)
 	}
 }
 
@@ -118,7 +119,7 @@ func (dc *driftCollector) checkCertificate(record openbao.Host, reported report.
 
 // certificateFacts also reports whether the host has joined, and the file lists the certificate.
 func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.Certificate) (facts condition.Certificate, isListed bool) {
-	listed := Filter(dc.host.Certificates(), func(c Certificate) bool { return c.Name == reported.Name })
+	listed := lists.Filter(dc.host.Certificates(), func(c Certificate) bool { return c.Name == reported.Name })
 	hasJoined := record.Report.Document != ""
 	isListed = hasJoined && len(listed) > 0
 	facts = condition.Certificate{Exists: reported.Serial != "", Revoked: dc.observed.RevokedCerts[reported.Serial], Lifetime: maxTTL, State: reported.State}

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/issuer"
 )
 
@@ -70,7 +71,7 @@ func (c *comparison) checkTrust() {
 // candidates are the settings that the host reports but the file does not list. It warns about each
 // candidate that it leaves in place, unless planGrants has already warned about it.
 func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args []string) {
-	for _, e := range Subtract(reportedExtras(r), h.extras()...) {
+	for _, e := range lists.Subtract(reportedExtras(r), h.extras()...) {
 		switch {
 		case r.Document == "": // the host is configured manually in agent.toml
 		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
@@ -80,10 +81,10 @@ func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args [
 			e.Negated = true
 			args = append(args, e.String())
 			if isTrust(e) {
-				c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustChangeNote)
+				c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.TrustChangeNote)
 			}
 			if e.Kind == program.KeylimeSettingPrefix && e.Name != program.KeyAgentVersion {
-				c.diff.Warnings = Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
+				c.diff.Warnings = lists.Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
 			}
 		case !slices.Contains(d.newGrants, e):
 			c.warnf(`%s still has the setting %s, which is not in the fleet file. To remove it, run "omen apply --prune"`, h.Name, e)
@@ -95,7 +96,7 @@ func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args [
 // describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
 // warnings about the limits of that trust.
 func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
-	if !d.RunsJoin && !d.New || !slices.ContainsFunc(Subtract(h.extras(), reportedExtras(r)...), isTrust) {
+	if !d.RunsJoin && !d.New || !slices.ContainsFunc(lists.Subtract(h.extras(), reportedExtras(r)...), isTrust) {
 		return
 	}
 	warning := ""
@@ -103,16 +104,16 @@ func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
 	d.addDetail("add the root CA to the system trust store%s", warning)
-	c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.TrustVisibilityNote)
+	c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.TrustVisibilityNote)
 	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.HasDNSConstraints) {
-		c.diff.Warnings = Union(c.diff.Warnings, "trust: "+program.NameConstraintsNote)
+		c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.NameConstraintsNote)
 	}
 }
 
 // compareExtras records a drift for each extra join argument that the host lacks or must drop.
 // Fixing such a drift requires a new join.
 func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
-	if missing := Subtract(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
+	if missing := lists.Subtract(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
 		dc.addJoinDrift(true, "the host is not configured with %s", strings.Join(program.FormatExtras(missing), ", "))
 	}
 	for _, arg := range negated {

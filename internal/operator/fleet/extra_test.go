@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/listenerca"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -189,7 +190,7 @@ func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 	observed.PKI.Root = string(listenerca.CertificatePEM(der))
 	file := mustParse(t, oneHostFile+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
 	want := []string{"trust: " + program.TrustVisibilityNote, "trust: " + program.NameConstraintsNote}
-	got := Filter(mustCompare(t, file, observed, Options{}).Warnings, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
+	got := lists.Filter(mustCompare(t, file, observed, Options{}).Warnings, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
 	if !slices.Equal(got, want) {
 		t.Errorf("the notes are %q, want %q", got, want)
 	}

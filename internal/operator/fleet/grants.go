@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // grantRules returns the policy rules for the given grants. A grant allows the host either to read
@@ -30,7 +31,7 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 func (c *comparison) currentGrants(d *HostDiff) []program.Extra {
 	policy, _ := openbao.ParseRules(c.basePolicy(d)) // an invalid policy has no managed rules
 	host := cmp.Or(d.PreviousName, d.Host)
-	return Filter(buildExtras(SecretsInPolicy(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
+	return lists.Filter(buildExtras(SecretsInPolicy(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
 }
 
 // SecretsInPolicy returns the sorted names of the secrets below kv/data/hosts/HOST for which policy
@@ -38,7 +39,7 @@ func (c *comparison) currentGrants(d *HostDiff) []program.Extra {
 func SecretsInPolicy(policy openbao.Rules, host string) (names []string) {
 	for _, rule := range policy {
 		if name, ok := strings.CutPrefix(rule.Path, "kv/data/"+HostSecretPath(host, "")); ok && program.CheckSecretName(name) == nil {
-			names = Union(names, name)
+			names = lists.Union(names, name)
 		}
 	}
 	slices.Sort(names)
@@ -50,10 +51,10 @@ func SecretsInPolicy(policy openbao.Rules, host string) (names []string) {
 func (c *comparison) planGrants(d *HostDiff, h *Host) {
 	d.oldGrants = c.currentGrants(d)
 	d.newGrants = buildExtras(h.Secrets, false, false, h.Quarantine == On)
-	for _, e := range Subtract(d.newGrants, d.oldGrants...) {
+	for _, e := range lists.Subtract(d.newGrants, d.oldGrants...) {
 		d.addDetail("grant permission to %s", describeGrant(e))
 	}
-	for _, e := range Subtract(d.oldGrants, d.newGrants...) {
+	for _, e := range lists.Subtract(d.oldGrants, d.newGrants...) {
 		if c.shouldRemove(h, e) {
 			d.addDetail("remove the permission to %s", describeGrant(e))
 		} else {

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -21,7 +22,7 @@ var packagedPath = regexp.MustCompile(`^(/usr)?/(s?bin|lib|lib64|libexec|share)/
 // warnAboutHooks warns if a host gets a new command or a new runtime policy, and the command's
 // program is in no package. The plan cannot be sure, because only the tenant can read a policy.
 func (c *comparison) warnAboutHooks(d *HostDiff, h *Host, r *report.Report) {
-	commands := Filter(h.Settings.Keys(), settings.Key.IsCommand)
+	commands := lists.Filter(h.Settings.Keys(), settings.Key.IsCommand)
 	if len(commands) == 0 {
 		return
 	}
@@ -34,7 +35,7 @@ func (c *comparison) warnAboutHooks(d *HostDiff, h *Host, r *report.Report) {
 			if !strings.HasPrefix(name, "/") || packagedPath.MatchString(name) || !isNewPolicy && changes.Set[k] == "" {
 				continue
 			}
-			c.diff.Warnings = Union(c.diff.Warnings, fmt.Sprintf(
+			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf(
 				"%s runs %s, which fails attestation unless the runtime policy lists it. If you have not done so, write the sha256sum of a trusted copy to FILE, and first run on the tenant's host: %s",
 				k, name, termsafe.Command("omen", "runtime-policy", "add", cmp.Or(policy, "POLICY"), "FILE")))
 		}

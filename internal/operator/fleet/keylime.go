@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // defaultAttestationLimit is the limit of require_attestation = true. It covers the hour for which a
@@ -54,12 +55,12 @@ func (f *Fleet) Controller() *Host {
 
 // hostsRunning returns the hosts that list the given program, sorted by name.
 func (f *Fleet) hostsRunning(programName string) []*Host {
-	return Filter(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
+	return lists.Filter(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
 }
 
 // attestedHosts returns the hosts for which the "attest" key is enabled, sorted by name.
 func (f *Fleet) attestedHosts() []*Host {
-	return Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
+	return lists.Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
 // parseKeylimeSetting parses one of the keys "attest", "require_attestation", "agent_version" and "push_agent".

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // A layer holds the services and the agent.toml settings of the defaults, a group or a host.
@@ -31,7 +32,7 @@ func newLayer() *layer {
 // mergeLayers lets later layers override single keys. It skips nil layers.
 func mergeLayers(layers ...*layer) *layer {
 	merged := newLayer()
-	for _, l := range Subtract(layers, nil) {
+	for _, l := range lists.Subtract(layers, nil) {
 		// policy = "none" excludes the other keys of its table, so a policy discards the inherited keys.
 		if _, hasPolicy := l.settings[settings.Key{Table: "seal", Field: "policy"}]; hasPolicy {
 			maps.DeleteFunc(merged.settings, func(k settings.Key, _ value) bool { return k.Table == "seal" })

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -63,14 +64,14 @@ func (c *comparison) runtimePolicies(d *HostDiff, h *Host) []string {
 		return nil
 	}
 	stored := c.observed.Keylime.Record(cmp.Or(d.PreviousName, h.Name))
-	names := Union([]string{h.Policy}, stored.Status.Policy)
+	names := lists.Union([]string{h.Policy}, stored.Status.Policy)
 	if stored.Settings != nil {
-		names = Union(names, stored.Settings.Policy)
+		names = lists.Union(names, stored.Settings.Policy)
 	}
 	if stored.Binding != nil {
-		names = Union(names, stored.Binding.ManualPolicies.Runtime)
+		names = lists.Union(names, stored.Binding.ManualPolicies.Runtime)
 	}
-	names = Subtract(names, "")
+	names = lists.Subtract(names, "")
 	hasPolicy := func(a keylimestate.Agent) bool { return a.HasRuntimePolicy }
 	if len(names) == 0 && slices.ContainsFunc(c.candidateAgents(h, stored), hasPolicy) {
 		return []string{""}

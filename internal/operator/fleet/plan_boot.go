@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/signedboot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -50,7 +51,7 @@ func SignedBootPath(hostPath string) string { return hostPath + "/signed-boot" }
 
 func (p *BootPlan) add(change openbao.Change, details ...string) {
 	p.Changes = append(p.Changes, change)
-	p.Details = Union(p.Details, details...)
+	p.Details = lists.Union(p.Details, details...)
 }
 
 func (p *BootPlan) block(obstacle, hint string) {
@@ -74,10 +75,10 @@ func (p *BootPlan) planSettings(wanted signedboot.Settings, current *signedboot.
 		current = new(signedboot.Status)
 		details = append(details, "read the signers and kernel options at the next login")
 	}
-	if !SameSet(wanted.Signers, current.Signers) {
+	if !lists.SameSet(wanted.Signers, current.Signers) {
 		details = append(details, "set "+signedboot.FormatSetting("boot_signers", wanted.Signers))
 	}
-	if !SameSet(wanted.Options, current.Options) {
+	if !lists.SameSet(wanted.Options, current.Options) {
 		details = append(details, "set "+signedboot.FormatSetting("boot_options", wanted.Options))
 	}
 	if len(details) > 0 {

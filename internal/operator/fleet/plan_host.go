@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -66,13 +67,13 @@ func (d *HostDiff) addChange(change openbao.Change) { d.Changes = append(d.Chang
 
 // recordNameChanges records which names are added to and removed from a certificate.
 func (d *HostDiff) recordNameChanges(certificate string, before, after []string) {
-	if len(before) > 0 && len(after) > 0 && !SameSet(before, after) {
+	if len(before) > 0 && len(after) > 0 && !lists.SameSet(before, after) {
 		d.certsWithChangedNames = append(d.certsWithChangedNames, certificate)
 	}
-	if names := Subtract(after, before...); len(names) > 0 {
+	if names := lists.Subtract(after, before...); len(names) > 0 {
 		d.AddedNames = append(d.AddedNames, CertificateNames{certificate, names})
 	}
-	if names := Subtract(before, after...); len(names) > 0 {
+	if names := lists.Subtract(before, after...); len(names) > 0 {
 		d.RemovedNames = append(d.RemovedNames, CertificateNames{certificate, names})
 	}
 }
@@ -123,10 +124,10 @@ func (c *comparison) planListedRoles(d *HostDiff, h *Host) (paths []string) {
 		}
 		remaining, fields := c.releaseNames(d, cert.Certificate, role)
 		c.warnAboutMovedNames(h, cert, remaining)
-		cert.Names = append(cert.Names, c.retainedNames(d, cert.Name, Subtract(remaining, cert.Names...))...)
+		cert.Names = append(cert.Names, c.retainedNames(d, cert.Name, lists.Subtract(remaining, cert.Names...))...)
 		cert.Names = c.planCommonName(d, cert, role.Names())
 		maps.Copy(fields, d.withdrawNames(role, remaining, cert.Names))
-		if commonNameOf(Subtract(remaining, Subtract(remaining, cert.Names...)...)) != commonNameOf(cert.Names) {
+		if commonNameOf(lists.Subtract(remaining, lists.Subtract(remaining, cert.Names...)...)) != commonNameOf(cert.Names) {
 			delete(fields, "allowed_domains") // planRolePatch ignores the order of a list
 		}
 		d.certificateNames[cert.Name] = cert.Names
@@ -157,7 +158,7 @@ func (c *comparison) releaseNames(d *HostDiff, cert program.Certificate, role *p
 	})
 	if len(remaining) < len(role.Names()) {
 		d.NameReleases = append(d.NameReleases, openbao.Patch(role.Path(), nameFields(remaining)))
-		d.Withdrawn = append(d.Withdrawn, describeLostNames(role, Subtract(role.Names(), remaining...))...)
+		d.Withdrawn = append(d.Withdrawn, describeLostNames(role, lists.Subtract(role.Names(), remaining...))...)
 		maps.Copy(fields, nameFields(remaining))
 	}
 	return remaining, fields
@@ -215,7 +216,7 @@ func FormatLifetime(ttl time.Duration) string {
 // planUnlistedRoles handles the managed PKI roles of programs that the file no longer lists for the
 // host. It deletes the roles that retain no name, and returns the paths of the others.
 func (c *comparison) planUnlistedRoles(d *HostDiff, h *Host, listedRoles []string) (keptRoles []string) {
-	for _, path := range slices.Sorted(slices.Values(Subtract(c.managedRoles[h.Name], listedRoles...))) {
+	for _, path := range slices.Sorted(slices.Values(lists.Subtract(c.managedRoles[h.Name], listedRoles...))) {
 		cert, _ := c.managedCertificate(path)
 		role := c.observed.Roles[path]
 		releaseCount := len(d.NameReleases)
@@ -223,7 +224,7 @@ func (c *comparison) planUnlistedRoles(d *HostDiff, h *Host, listedRoles []strin
 		remaining := c.retainedNames(d, cert.Name, allowed)
 		successor, isRenamed := c.successorOf(h, cert, allowed)
 		if isRenamed && c.isBeingAdded(h, successor) {
-			d.Successors = Union(d.Successors, successor.Name)
+			d.Successors = lists.Union(d.Successors, successor.Name)
 		}
 		d.recordNameChanges(cert.Name, role.Names(), remaining)
 		switch {
@@ -262,11 +263,11 @@ func joinHint(args []string) string {
 
 // planHostRecord updates the auth roles in an enrolled host's record.
 func (c *comparison) planHostRecord(d *HostDiff, h *Host, record openbao.Host) {
-	if others := Subtract(record.Roles, c.observed.Role); len(others) > 0 {
+	if others := lists.Subtract(record.Roles, c.observed.Role); len(others) > 0 {
 		c.warnAboutAccess(d, "can also log in with the role %s, which stays unchanged", strings.Join(others, ", "))
 	}
 	if role := c.observed.Role; !slices.Contains(record.Roles, role) {
 		d.addDetail("allow logins with the role %s", role)
-		d.addChange(openbao.Write(c.observed.hostPath(h.Name), openbao.Fields{"roles": Union(record.Roles, role)}))
+		d.addChange(openbao.Write(c.observed.hostPath(h.Name), openbao.Fields{"roles": lists.Union(record.Roles, role)}))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // keylimeAgentName is the name of a pull agent's profile and certificate.
@@ -127,7 +128,7 @@ func (c *comparison) checkRequirement(h *Host, r *report.Report) {
 	certs := h.Certificates()
 	kept := certs[slices.IndexFunc(certs, func(cert Certificate) bool { return cert.Name == keylimeAgentName })]
 	for _, cert := range certs {
-		shared := Filter(cert.Names, func(name string) bool { return slices.Contains(kept.Names, name) })
+		shared := lists.Filter(cert.Names, func(name string) bool { return slices.Contains(kept.Names, name) })
 		if !cert.Keylime && len(shared) > 0 {
 			c.warnf("a restriction would not take %s from %s, because its Keylime agent has that name too. Give the Keylime agent and %s different names",
 				strings.Join(shared, ", "), h.Name, cert.Name)

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // describeServices lists the services that the plan's join or renewals reload, restart or start.
@@ -163,7 +164,7 @@ func (c *comparison) changesKeylimeSet(d *HostDiff, h *Host, r *report.Report, d
 	if previous := c.observed.Documents[r.Document]; previous != nil && r.Document != c.observed.Digest && changesMount(r, previous.KeylimeClients, c.observed.KeylimeClients) {
 		return true
 	}
-	changedArgs := slices.Concat(program.FormatExtras(Subtract(h.extras(), reportedExtras(r)...)), d.NegatedArgs, d.Removals)
+	changedArgs := slices.Concat(program.FormatExtras(lists.Subtract(h.extras(), reportedExtras(r)...)), d.NegatedArgs, d.Removals)
 	for _, arg := range changedArgs {
 		arg = strings.TrimPrefix(arg, program.NegationPrefix)
 		if cert, _ := program.CertificateByName(arg); cert.Keylime || arg == program.PushAgent || strings.HasPrefix(arg, program.KeylimeSettingPrefix) {

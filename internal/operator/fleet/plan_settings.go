@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -28,7 +29,7 @@ func (dc *driftCollector) compareSettings(r *report.Report) {
 	if r.Settings != nil {
 		unpruned = settings.JoinKeys(diff.Unpruned)
 	}
-	edited := Filter(r.EditedSettings, func(key string) bool {
+	edited := lists.Filter(r.EditedSettings, func(key string) bool {
 		return !slices.ContainsFunc(diff.Released, func(k settings.Key) bool { return k.String() == key })
 	})
 	differs := r.SettingsDigest != dc.host.Settings.Digest()
@@ -64,7 +65,7 @@ func (c *comparison) settingsDiff(h *Host, r *report.Report) (settings.Diff, set
 func (c *comparison) planSettings(d *HostDiff, h *Host, r *report.Report) {
 	if !d.RunsJoin {
 		if d.New && len(h.Settings) > 0 {
-			c.diff.Warnings = Union(c.diff.Warnings, "some new hosts have settings: "+settingsHint)
+			c.diff.Warnings = lists.Union(c.diff.Warnings, "some new hosts have settings: "+settingsHint)
 		}
 		return
 	}
@@ -73,7 +74,7 @@ func (c *comparison) planSettings(d *HostDiff, h *Host, r *report.Report) {
 	for _, lost := range d.RemovedNames {
 		_, isProfile := program.Find(lost.Certificate)
 		if mayHaveMore && c.options.Prune && isProfile && d.certificateNames[lost.Certificate] == nil {
-			d.Removals = Union(d.Removals, lost.Certificate)
+			d.Removals = lists.Union(d.Removals, lost.Certificate)
 		}
 	}
 	for _, name := range d.Removals {
@@ -175,9 +176,9 @@ func (c *comparison) explainCustomProfiles(d *HostDiff, h *Host) {
 			d.addDetail("%s: a certificate for the DNS name %s, which needs a custom profile %q on the host", p.Name, p.Names[0], p.Name)
 		}
 		if hint := misplacedKeyHint(p.Name); hint != "" {
-			c.diff.Warnings = Union(c.diff.Warnings, fmt.Sprintf("%q is read as the name of a profile, and is not a setting: %s", p.Name, hint))
+			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf("%q is read as the name of a profile, and is not a setting: %s", p.Name, hint))
 		} else if builtIn := program.Aliases[p.Name]; builtIn != "" {
-			c.diff.Warnings = Union(c.diff.Warnings, fmt.Sprintf("%q is not a built-in profile: did you mean %s?", p.Name, builtIn))
+			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf("%q is not a built-in profile: did you mean %s?", p.Name, builtIn))
 		}
 	}
 }

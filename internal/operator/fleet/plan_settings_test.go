@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 func TestPlanShowsOnlyWhatChanges(t *testing.T) {
@@ -29,7 +30,7 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 	killedJoin := func(o *Observed) {
 		o.Policies["a"] = joiningMarker + o.Policies["a"]
 		r := o.Hosts["a"].Report
-		r.Certificates = Filter(r.Certificates, func(c report.Certificate) bool { return c.Name == "nginx" })
+		r.Certificates = lists.Filter(r.Certificates, func(c report.Certificate) bool { return c.Name == "nginx" })
 	}
 	for name, tc := range map[string]struct {
 		before, after  string
@@ -92,7 +93,7 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 			got := fmt.Sprint(diff.Warnings, diff.Migrations())
 			for _, d := range diff.Hosts {
 				got += fmt.Sprintln(d, "flags", d.JoinFlags, "first", d.Withdrawals, d.Withdrawn, "last", d.Retirements, "handovers", d.Handovers)
-				got += fmt.Sprint(Filter(d.Changes, func(c openbao.Change) bool { return strings.Contains(c.Path, "/roles/") }))
+				got += fmt.Sprint(lists.Filter(d.Changes, func(c openbao.Change) bool { return strings.Contains(c.Path, "/roles/") }))
 			}
 			if !strings.Contains(got, tc.want) || strings.Contains(got, tc.unwanted) {
 				t.Errorf("want %q without %q, got:\n%s", tc.want, tc.unwanted, got)

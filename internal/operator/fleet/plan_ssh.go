@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-version"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // planSSH decides whether "omen apply" connects to the host over SSH, and whether the host then
@@ -30,8 +31,8 @@ func (c *comparison) planSSH(d *HostDiff, h *Host, record openbao.Host, dc *drif
 	// A host whose last join failed may already have certificates, which the next join keeps.
 	if (!d.firstJoin || record.Report != nil) && !manualConfig {
 		d.Removals = dc.removals
-		d.Renewals = Union(dc.renewals, d.certsWithChangedNames...)
-		d.Renewals = Union(d.Renewals, c.renewalsToRegister(h)...)
+		d.Renewals = lists.Union(dc.renewals, d.certsWithChangedNames...)
+		d.Renewals = lists.Union(d.Renewals, c.renewalsToRegister(h)...)
 		d.planRepairs(h, record.LastReport(), isNamed)
 	}
 	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig

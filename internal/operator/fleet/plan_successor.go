@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -27,7 +28,7 @@ func (d *HostDiff) planRepairs(h *Host, r *report.Report, isNamed bool) {
 			continue
 		}
 		if isNamed || slices.Contains(d.Successors, cert.Name) {
-			d.Renewals = Union(d.Renewals, cert.Name)
+			d.Renewals = lists.Union(d.Renewals, cert.Name)
 			d.addDetail("%s: start its failed service, if that is enabled", cert.Name)
 		}
 	}
@@ -43,7 +44,7 @@ func (c *comparison) warnAboutMovedNames(h *Host, from Certificate, allowed []st
 		if to.Keylime || to.Usage == program.UsageClient {
 			continue
 		}
-		for _, name := range Union(allowed, to.Names...) {
+		for _, name := range lists.Union(allowed, to.Names...) {
 			if coversName(allowed, name) && coversName(to.Names, name) && !coversName(from.Names, name) {
 				c.warnf("%s: %s moves from %s to %s. After --prune, clients reject that site unless it uses the files of %[4]s", h.Name, name, from.Name, to.Name)
 			}

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // joiningMarker is the first line of a host's policy while the host's join is incomplete. "omen
@@ -53,7 +54,7 @@ func (c *comparison) planPolicy(d *HostDiff, h *Host, keptRoles []string) {
 		d.AfterJoin = write(after)
 		c.planRetirements(d, h, after)
 	}
-	if withoutReports != before && after != before && d.PreviousName == "" && len(d.AddedNames) == 0 && len(d.RemovedNames) == 0 && SameSet(d.oldGrants, d.newGrants) {
+	if withoutReports != before && after != before && d.PreviousName == "" && len(d.AddedNames) == 0 && len(d.RemovedNames) == 0 && lists.SameSet(d.oldGrants, d.newGrants) {
 		d.addDetail("correct the policy %s", attest.HostPolicy(h.Name))
 	}
 }
@@ -96,7 +97,7 @@ func (c *comparison) warnAboutOtherRules(d *HostDiff, policy, managed string) {
 	var paths []string
 	for _, r := range rules {
 		if !slices.ContainsFunc(managedRules, r.Equal) && !slices.Contains(r.Capabilities, "deny") {
-			paths = Union(paths, r.Path)
+			paths = lists.Union(paths, r.Path)
 		}
 	}
 	if len(paths) > 0 {
@@ -143,7 +144,7 @@ func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool
 		return "", errors.New("it is written in JSON")
 	}
 	existing, err := openbao.ParseRules(text)
-	existing = Filter(existing, isManaged)
+	existing = lists.Filter(existing, isManaged)
 	if len(existing) == strings.Count(desired, "path \"") && hasRules(existing, desired) {
 		return text, err
 	}

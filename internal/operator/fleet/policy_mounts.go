@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // planEarlierMounts describes what happens to the rules for the fleet's earlier CA mounts, and returns
@@ -68,7 +69,7 @@ func (c *comparison) earlierRoles(h *Host, policy string) (paths []string) {
 			continue
 		}
 		if GrantsRole(rules, r.Path) && !c.mayBeConfiguredByHand(h, name) {
-			paths = Union(paths, r.Path)
+			paths = lists.Union(paths, r.Path)
 		}
 	}
 	return paths

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // RestoreWarning lists the actions that an operator has to repeat after restoring OpenBao from a
@@ -59,7 +60,7 @@ func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 		return RootsMatch, nil
 	}
 	missing := c.issuerRoots[len(c.issuerRoots)-1]
-	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(Subtract(trusted, c.knownRoots...)) > 0 {
+	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(lists.Subtract(trusted, c.knownRoots...)) > 0 {
 		return RootsAhead, missing
 	}
 	return RootsBehind, missing
@@ -119,7 +120,7 @@ func (c *comparison) requiredMounts(h *Host) (mounts []string) {
 		mounts = append(mounts, c.observed.PKI.Path)
 	}
 	for _, cert := range h.Certificates() {
-		mounts = Union(mounts, c.observed.MountOf(cert.Name))
+		mounts = lists.Union(mounts, c.observed.MountOf(cert.Name))
 	}
 	return mounts
 }
@@ -149,7 +150,7 @@ func (c *comparison) checkTrustRoots() {
 	for _, ca := range c.observed.ServerCAs() {
 		known = append(known, report.Digest(ca.Raw))
 	}
-	for _, fingerprint := range Subtract(c.options.TrustRoots, known...) {
+	for _, fingerprint := range lists.Subtract(c.options.TrustRoots, known...) {
 		c.add(0, `run "omen ca" to see the fingerprints`, "--trust-root: the fleet has no root with the SHA-256 %s", fingerprint)
 	}
 }
@@ -160,7 +161,7 @@ func RootDigests(documents ...*joindoc.Document) (digests []string) {
 	for _, document := range documents {
 		for _, mount := range document.PKIMounts() {
 			for _, root := range mount.Roots() {
-				digests = Union(digests, report.Digest(root.Raw))
+				digests = lists.Union(digests, report.Digest(root.Raw))
 			}
 		}
 	}

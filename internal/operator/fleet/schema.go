@@ -5,6 +5,8 @@ package fleet
 import (
 	"maps"
 	"slices"
+
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Schema returns the JSON schema (draft 7) of a fleet file, for use in editors. It is generated
@@ -24,7 +26,7 @@ func Schema() map[string]any {
 
 func objectSchema(keys []keySpec, name string) map[string]any {
 	var misplaced []any
-	for _, key := range Subtract(keyNames(hostKeys), keyNames(keys)...) {
+	for _, key := range lists.Subtract(keyNames(hostKeys), keyNames(keys)...) {
 		misplaced = append(misplaced, key)
 	}
 	schema := map[string]any{"type": "object", "description": topLevelHelp(name), "properties": propertySchemas(keys), "additionalProperties": serviceSchema}

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -70,7 +71,7 @@ func (o *Observed) isKnownMissing(path string) bool {
 // checkSecrets rejects secrets unless kv/ is a KV version 2 mount. It also rejects a rename that
 // would make a host lose a host-specific secret.
 func (c *comparison) checkSecrets() {
-	for _, h := range Filter(c.fleet.Hosts, c.observed.Covers) {
+	for _, h := range lists.Filter(c.fleet.Hosts, c.observed.Covers) {
 		for _, name := range h.Secrets {
 			from := HostSecretPath(h.PreviousName, name)
 			to := HostSecretPath(h.Name, name)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -17,9 +18,9 @@ func (o *Observed) Covers(h *Host) bool {
 // GrantsNewClaim reports whether the file lets a covered host request a name that it cannot request yet,
 // and that may overlap with another. [Compare] then needs the PKI roles of all hosts, to check that the name is free.
 func (o *Observed) GrantsNewClaim(f *Fleet) bool {
-	for _, h := range Filter(f.Hosts, o.Covers) {
+	for _, h := range lists.Filter(f.Hosts, o.Covers) {
 		for _, cert := range h.Certificates() {
-			gained := Subtract(Claims(cert.Usages(), cert.Names), o.heldClaims(cert)...)
+			gained := lists.Subtract(Claims(cert.Usages(), cert.Names), o.heldClaims(cert)...)
 			if slices.ContainsFunc(gained, func(claim Claim) bool {
 				isCritical := cert.Keylime && !IsLoopback(claim.Name) // no wildcard may cover a Keylime server, even if its name is shared
 				return !f.IsShared(claim.Name) || wildcard.Is(claim.Name) || isCritical

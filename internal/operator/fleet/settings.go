@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/tomledit"
 )
 
@@ -139,7 +140,7 @@ func emptyTables(set settings.Set, profiles []string) string {
 	}
 	for _, k := range set.Keys() {
 		if k.Table == settings.Secret {
-			tables = Union(tables, fmt.Sprintf("[[secret]]\nname = %q\n", k.Name))
+			tables = lists.Union(tables, fmt.Sprintf("[[secret]]\nname = %q\n", k.Name))
 		}
 	}
 	return strings.Join(tables, "")

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -36,7 +37,7 @@ func (c *comparison) planUncertifiedTPM(d *HostDiff, h *Host, record openbao.Hos
 	roleAccepts := slices.Contains(c.observed.EKClasses, class)
 	if !roleAccepts {
 		d.addDetail("let the role %s accept TPMs without an EK certificate, only for hosts that are marked as uncertified", c.observed.Role)
-		d.addChange(openbao.Write(c.observed.AuthPath+"/role/"+c.observed.Role, openbao.Fields{"ek_classes": Union(c.observed.EKClasses, class)}))
+		d.addChange(openbao.Write(c.observed.AuthPath+"/role/"+c.observed.Role, openbao.Fields{"ek_classes": lists.Union(c.observed.EKClasses, class)}))
 	}
 	if !allowed {
 		d.addChange(openbao.Write(path, openbao.Fields{"allow_uncertified_ek": true}))

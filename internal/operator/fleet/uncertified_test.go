@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 func fleetWithTPM(t *testing.T, value string) *Fleet {
@@ -62,7 +63,7 @@ func TestUncertifiedTPMRequiresOptIn(t *testing.T) {
 					t.Errorf("ek_classes becomes %v", classes)
 				}
 			}
-			for _, part := range Subtract([]string{roleChange, hostChange, warning, note}, tt.want...) {
+			for _, part := range lists.Subtract([]string{roleChange, hostChange, warning, note}, tt.want...) {
 				if strings.Contains(text, part) {
 					t.Errorf("unexpected %q in\n%s", part, text)
 				}

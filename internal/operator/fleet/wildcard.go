@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -105,7 +106,7 @@ func (p *parser) checkWildcards() {
 	coverage := p.fleet.coverage()
 	for _, h := range p.fleet.Hosts {
 		for _, program := range h.Programs {
-			for _, name := range Filter(program.Names, wildcard.Is) {
+			for _, name := range lists.Filter(program.Names, wildcard.Is) {
 				if program.Certificates[0].Keylime {
 					p.add(h.lineOf(program.Name), "list the exact name", "%s: Keylime's certificates cannot have the wildcard %s", program.Name, name)
 				} else if covered, found := coverage.Conflict(h.Name, name); found {

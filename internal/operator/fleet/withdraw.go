@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/issuer"
 )
 
@@ -26,11 +27,11 @@ func (d *HostDiff) withdraw(change openbao.Change, effects ...string) {
 // withdrawNames plans to narrow a PKI role from the names in allowed to those that are also in keep. It
 // returns the fields that it sets.
 func (d *HostDiff) withdrawNames(role *pkirole.Role, allowed, keep []string) openbao.Fields {
-	lost := Subtract(allowed, keep...)
+	lost := lists.Subtract(allowed, keep...)
 	if len(lost) == 0 {
 		return nil
 	}
-	fields := nameFields(Subtract(allowed, lost...))
+	fields := nameFields(lists.Subtract(allowed, lost...))
 	d.withdraw(openbao.Patch(role.Path(), fields), describeLostNames(role, lost)...)
 	return fields
 }
@@ -44,7 +45,7 @@ func describeLostNames(role *pkirole.Role, names []string) []string {
 
 // withdrawGrants plans to remove the lost grants from the host's present policy, and adds nothing to it.
 func (c *comparison) withdrawGrants(d *HostDiff) {
-	lost := Subtract(d.oldGrants, d.newGrants...)
+	lost := lists.Subtract(d.oldGrants, d.newGrants...)
 	if len(lost) == 0 {
 		return
 	}
@@ -80,7 +81,7 @@ func (c *comparison) successorOf(h *Host, old program.Certificate, names []strin
 	}
 	for _, cert := range h.Certificates() {
 		reported, _ := r.Find(cert.Name)
-		sharesName := len(Subtract(names, cert.Names...)) < len(names)
+		sharesName := len(lists.Subtract(names, cert.Names...)) < len(names)
 		isPending := reported.Serial == "" || reported.State == report.NotServed || condition.ObservedState(reported, r).IsFault()
 		if isPending && sharesName && !cert.Keylime && cert.Usage == old.Usage {
 			return cert, true
@@ -127,10 +128,10 @@ func (c *comparison) planHandovers(d *HostDiff, r *report.Report) {
 		cert, _ := program.CertificateByName(reported.Name)
 		for _, claim := range Claims(cert.Usages(), condition.ContentOf(installed).Names) {
 			if owner := c.claimOwners[claim]; owner != nil && owner.Name != d.Host {
-				d.Handovers = Union(d.Handovers, Handover{claim.Name, owner.Name, until})
+				d.Handovers = lists.Union(d.Handovers, Handover{claim.Name, owner.Name, until})
 			}
 			if covered, found := c.coverage.Conflict(d.Host, claim.Name); found && covered.Host != "" {
-				d.Handovers = Union(d.Handovers, Handover{covered.Name, covered.Host, until})
+				d.Handovers = lists.Union(d.Handovers, Handover{covered.Name, covered.Host, until})
 			}
 		}
 	}

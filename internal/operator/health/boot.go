@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -73,7 +74,7 @@ func (c *checker) checkBootExemptions(h *host) {
 	}
 	var reasons []string
 	for _, b := range c.bootsOf(h) {
-		reasons = fleet.Union(reasons, b.RedactedFindingsOf(h.BootExemptions...)...)
+		reasons = lists.Union(reasons, b.RedactedFindingsOf(h.BootExemptions...)...)
 	}
 	c.add(Problem, StepLogin, h.Name, "The check %s is not fully enforced, because it would refuse the host: %s.", strings.Join(h.BootExemptions, ", "), strings.Join(reasons, "; ")).
 		withHint("The host or its baseline is older than this rule. Repair the host, or add its boot to the baseline. If you do not trust the host, quarantine it.")

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Commands that several findings recommend.
@@ -115,9 +116,9 @@ func (c *checker) groupHosts() {
 	if !c.isReadable(StepConnect, c.hosts, "the join document", c.Fleet.Err) {
 		return
 	}
-	for _, digest := range fleet.Union([]string{c.current.Digest}, slices.Sorted(maps.Keys(c.Documents))...) {
+	for _, digest := range lists.Union([]string{c.current.Digest}, slices.Sorted(maps.Keys(c.Documents))...) {
 		if d := c.Documents[digest]; d != nil {
-			users := fleet.Filter(c.hosts, func(h *host) bool { return h.joinDoc == d || h.joinDoc == nil && digest == c.current.Digest })
+			users := lists.Filter(c.hosts, func(h *host) bool { return h.joinDoc == d || h.joinDoc == nil && digest == c.current.Digest })
 			c.documents = append(c.documents, &document{d, digest, users})
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -32,7 +33,7 @@ func (c *checker) compareWithFleetFile(h *host) {
 			}
 			continue
 		}
-		missing := fleet.Filter(wanted.Names, func(name string) bool { return !fleet.IsLoopback(name) && !cert.PKIRole.AllowsName(name) })
+		missing := lists.Filter(wanted.Names, func(name string) bool { return !fleet.IsLoopback(name) && !cert.PKIRole.AllowsName(name) })
 		if len(missing) > 0 {
 			c.add(Warning, StepSign, h.Name, "The PKI role %s does not allow %s, which %s lists.", cert.Role, strings.Join(missing, ", "), c.File.File).withCommand(applyCommand)
 		}

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
@@ -46,7 +47,7 @@ func (c *checker) checkIssuers() {
 		}
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
-			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(fleet.Filter(chain, x509util.IsSelfSignedCA)))}
+			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(lists.Filter(chain, x509util.IsSelfSignedCA)))}
 			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, c.KnownRoots)
 			continue
 		}
@@ -108,7 +109,7 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 
 func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
 	f := c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is missing or has no key, so no certificates can be issued.", mount)
-	usable := fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" })
+	usable := lists.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" })
 	switch len(usable) {
 	case 0:
 		f.withCommand(initCommand)
@@ -162,7 +163,7 @@ const replaceCommand = "omen ca replace"
 func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 	path := chain[:1:1]
 	for last := chain[0]; !x509util.IsSelfSignedCA(last); last = path[len(path)-1] {
-		parents := fleet.Filter(chain, func(ca *x509.Certificate) bool {
+		parents := lists.Filter(chain, func(ca *x509.Certificate) bool {
 			return issuer.SignedBy(last, ca) && !slices.ContainsFunc(path, ca.Equal)
 		})
 		if len(parents) == 0 {

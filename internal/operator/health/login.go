@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -86,7 +86,7 @@ func (c *checker) checkLoginAfterChange(d *document, path string, changed time.T
 // checkIdentities finds active hosts whose identity is disabled. OpenBao rejects their logins after
 // the plugin has accepted them, so their records look healthy.
 func (c *checker) checkIdentities() {
-	hosts := fleet.Filter(c.hosts, (*host).CanRenew)
+	hosts := lists.Filter(c.hosts, (*host).CanRenew)
 	c.isReadable(StepLogin, hosts, "the identities of hosts", c.DisabledIdentities.Err)
 	for _, h := range hosts {
 		if c.DisabledIdentities.Value[h.Name] {

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -49,7 +50,7 @@ func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)
 	}
-	if len(fleet.Filter(role.Domains, wildcard.Is)) > len(role.Wildcards()) {
+	if len(lists.Filter(role.Domains, wildcard.Is)) > len(role.Wildcards()) {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s lists a wildcard, but its settings do not allow omen-agent to request it.", role.Path()).withCommand(applyCommand)
 	}
 	if fixes := blockingFields(role, c.Time); len(fixes) > 0 {
@@ -105,7 +106,7 @@ func blockingFields(r *pkirole.Role, now time.Time) openbao.Fields {
 	}
 	require(r.Fields["code_signing_flag"] != true, "code_signing_flag", false)
 	require(r.Fields["email_protection_flag"] != true, "email_protection_flag", false)
-	require(len(fleet.Subtract(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
+	require(len(lists.Subtract(extended, unwanted...)) == len(extended), "ext_key_usage", []string{})
 	require(len(lowerCaseItems(r.Fields["ext_key_usage_oids"])) == 0, "ext_key_usage_oids", []string{})
 
 	// maxBackdating is the extra validity that omen-agent tolerates beyond the requested lifetime.

@@ -7,13 +7,14 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // checkSecrets checks that every secret that a host fetches, or that the fleet file lists for it,
 // has a value.
 func (c *checker) checkSecrets() {
-	hosts := fleet.Filter(c.hosts, func(h *host) bool { return h.CanRenew() && len(h.WantedSecrets(c.File)) > 0 })
+	hosts := lists.Filter(c.hosts, func(h *host) bool { return h.CanRenew() && len(h.WantedSecrets(c.File)) > 0 })
 	if len(hosts) == 0 || !c.checkKV(hosts) {
 		return
 	}

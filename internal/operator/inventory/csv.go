@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // sheet is a host list as headers and rows, independent of its source format.
@@ -26,7 +27,7 @@ func (s *sheet) clearTemplateCells(columns []column) {
 		for i, cell := range row.cells[:min(len(row.cells), len(columns))] {
 			if columns[i] != noColumn && strings.Contains(firstValue(cell), "{{") {
 				row.cells[i] = nil
-				s.omissions = fleet.Union(s.omissions, fleet.ValidationError{Message: s.headers[i] + " is a template, " + quoteTruncated(cell[0]), Hint: "write its value into the fleet file"})
+				s.omissions = lists.Union(s.omissions, fleet.ValidationError{Message: s.headers[i] + " is a template, " + quoteTruncated(cell[0]), Hint: "write its value into the fleet file"})
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // defaultTTL is the certificate lifetime that applies if a fleet file sets no ttl.
@@ -91,7 +92,7 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	if ttl := cmp.Or(h.TTL, defaultTTL); ttl != commonTTL {
 		writeSetting(out, "ttl", fleet.FormatLifetime(ttl))
 	}
-	for _, programName := range append(program.SortNames(fleet.Subtract(slices.Collect(maps.Keys(h.Names)), "")), "") {
+	for _, programName := range append(program.SortNames(lists.Subtract(slices.Collect(maps.Keys(h.Names)), "")), "") {
 		names, ok := h.Names[programName]
 		if !ok {
 			continue

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/signedboot"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Inventory is a possibly incomplete description of a fleet, imported from a host list or from
@@ -74,7 +75,7 @@ func (h *Host) addNames(programName string, names ...string) {
 	if h.Names == nil {
 		h.Names = map[string][]string{}
 	}
-	h.Names[programName] = fleet.Union(h.Names[programName], names...)
+	h.Names[programName] = lists.Union(h.Names[programName], names...)
 }
 
 // warnAboutSharedNames asks the operator to review names that belong to several hosts, because each

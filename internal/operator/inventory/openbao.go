@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -75,7 +76,7 @@ func addGrantedRoles(bao *openbao.Client, policy openbao.Rules, roles []*pkirole
 		mount, name, _ := strings.Cut(rule.Path, "/sign/")
 		known := slices.ContainsFunc(roles, func(r *pkirole.Role) bool { return r.Mount == mount && r.Name == name })
 		if name != "" && !known && slices.Contains(bao.PKIMounts, mount) && rule.IsLiteral() && rule.AllowsWrite() {
-			roles = fleet.Subtract(append(roles, bao.Role(mount, name)), nil)
+			roles = lists.Subtract(append(roles, bao.Role(mount, name)), nil)
 		}
 	}
 	return roles
@@ -90,7 +91,7 @@ func ServerAddresses(bao *openbao.Client) (addresses []string) {
 	}
 	for _, audience := range bao.Config().Audiences {
 		address, _, _ := strings.Cut(audience, "|")
-		addresses = fleet.Union(addresses, address)
+		addresses = lists.Union(addresses, address)
 	}
 	if len(addresses) == 0 {
 		return []string{bao.Address}

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // ForceFlag is the flag of the join command that allows a move to another namespace.
@@ -25,7 +26,7 @@ func (c *Client) JoinedDocument(ctx context.Context, h *fleet.Host) ([]byte, err
 func (runner *hostRunner) runJoin(ctx context.Context, input io.ReadSeeker, args []string) ([]byte, error) {
 	output, err := runner.run(ctx, input, args)
 	if err != nil && input == nil && strings.Contains(err.Error(), "unknown flag "+ForceFlag) {
-		return runner.run(ctx, nil, fleet.Subtract(args, ForceFlag))
+		return runner.run(ctx, nil, lists.Subtract(args, ForceFlag))
 	}
 	return output, err
 }

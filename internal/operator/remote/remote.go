@@ -23,6 +23,7 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -92,7 +93,7 @@ func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error)
 	isPlain := func(name string) bool {
 		return !h.HasProfile(name) && len(h.Settings.Of(settings.Certificate, name)) == 0
 	}
-	args := append([]string{"0"}, fleet.Filter(h.ProgramNames(), isPlain)...)
+	args := append([]string{"0"}, lists.Filter(h.ProgramNames(), isPlain)...)
 	if len(slices.DeleteFunc(h.JoinArgs(), program.SupportedByV02)) > 0 {
 		args[0] = strconv.Itoa(exitAgentTooOld)
 	}
@@ -130,8 +131,8 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 		input = strings.NewReader(h.Settings.String())
 	}
 	// omen-agent accepts no flag between two profiles.
-	flags := fleet.Filter(joinCommand, func(arg string) bool { return strings.HasPrefix(arg, "--") })
-	args := fleet.Filter(joinCommand, func(arg string) bool { return !slices.Contains(flags, arg) })
+	flags := lists.Filter(joinCommand, func(arg string) bool { return strings.HasPrefix(arg, "--") })
+	args := lists.Filter(joinCommand, func(arg string) bool { return !slices.Contains(flags, arg) })
 	output, err := runner.runJoin(ctx, input, slices.Concat(args, h.JoinArgs(), flags, []string{"--no-wait", "--output", "json"}))
 	if err != nil {
 		return nil, false, explainOldAgent(err)

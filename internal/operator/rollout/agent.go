@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -142,7 +143,7 @@ func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDif
 	command := slices.Concat(a.joinCommand, d.NegatedArgs)
 	flags := d.JoinFlags
 	if isPaused {
-		flags = fleet.Union(flags, "--keep-stopped")
+		flags = lists.Union(flags, "--keep-stopped")
 	}
 	served, _, err = a.Runner.Join(ctx, h, slices.Concat(command, flags, renewFlags(d.Renewals)))
 	if errors.Is(err, remote.ErrUnknownFlag) {

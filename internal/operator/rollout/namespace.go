@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -41,7 +42,7 @@ func (a *applier) checkNamespace(ctx context.Context, h *fleet.Host, d *fleet.Ho
 		return errhint.Errorf("check namespace in the fleet file, and BAO_NAMESPACE. Only if you mean to move "+h.Name+" to this fleet, run: "+move,
 			"%w from %s to %s", errOtherNamespace, from, to)
 	}
-	d.JoinFlags = fleet.Union(d.JoinFlags, remote.ForceFlag)
+	d.JoinFlags = lists.Union(d.JoinFlags, remote.ForceFlag)
 	r.Notes = append(r.Notes, "the fleet in "+from+" still lists this host")
 	return nil
 }

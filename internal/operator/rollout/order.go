@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -39,7 +40,7 @@ func (a *applier) applyHosts(bao *openbao.Client, pending []*fleet.HostDiff) err
 			}
 			results = append(results, r)
 		}
-		pending = fleet.Subtract(pending, wave...)
+		pending = lists.Subtract(pending, wave...)
 	}
 	return CollectErrors(results)
 }
@@ -50,7 +51,7 @@ func (a *applier) applyHosts(bao *openbao.Client, pending []*fleet.HostDiff) err
 func (a *applier) nextWave(pending []*fleet.HostDiff) []*fleet.HostDiff {
 	isServer := func(d *fleet.HostDiff) bool { return a.isKeylimeServer(d.Host) }
 	hasPendingServer := slices.ContainsFunc(pending, isServer)
-	wave := fleet.Filter(pending, func(d *fleet.HostDiff) bool {
+	wave := lists.Filter(pending, func(d *fleet.HostDiff) bool {
 		h := a.Fleet.Find(d.Host)
 		waitsForServer := hasPendingServer && !isServer(d) && (h.Runs("agent") || h.PushAgent)
 		return !waitsForServer && !slices.ContainsFunc(d.Handovers, func(handover fleet.Handover) bool {
@@ -60,7 +61,7 @@ func (a *applier) nextWave(pending []*fleet.HostDiff) []*fleet.HostDiff {
 	if len(wave) == 0 { // hosts swap names
 		wave = pending
 	}
-	if servers := fleet.Filter(wave, isServer); len(servers) > 0 {
+	if servers := lists.Filter(wave, isServer); len(servers) > 0 {
 		return servers
 	}
 	return wave

@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -25,10 +26,10 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time
 		if diff == nil {
 			_, diff = r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts, SkipOtherRoles: true})
 		}
-		outOfSync = fleet.Subtract(diff.OutOfSyncHosts(), skipHosts...)
+		outOfSync = lists.Subtract(diff.OutOfSyncHosts(), skipHosts...)
 		// Poll less often if the comparison is slow, as it is for a large fleet.
 		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline))
-		mayStillSync := fleet.Subtract(outOfSync, diff.Blocked...)
+		mayStillSync := lists.Subtract(outOfSync, diff.Blocked...)
 		if len(mayStillSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
 			r.addJoinHints(bao.Child(), diff.Drifts)
 			return diff, outOfSync

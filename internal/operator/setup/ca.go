@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -137,9 +137,9 @@ func (t *RootTrust) addHost(h openbao.Host, roots []string) {
 		return
 	case len(reportedRoots(h)) == 0:
 		group = &t.Unreported
-	case len(fleet.Subtract(roots, r.SystemRoots...)) < len(roots):
+	case len(lists.Subtract(roots, r.SystemRoots...)) < len(roots):
 		group = &t.System
-	case len(fleet.Subtract(roots, r.Roots...)) < len(roots):
+	case len(lists.Subtract(roots, r.Roots...)) < len(roots):
 		group = &t.Agent
 	}
 	*group = append(*group, h.Name)
@@ -150,7 +150,7 @@ func reportedRoots(h openbao.Host) []string {
 	if h.Report == nil {
 		return nil
 	}
-	return fleet.Union(fleet.Union(nil, h.Report.Roots...), h.Report.SystemRoots...)
+	return lists.Union(lists.Union(nil, h.Report.Roots...), h.Report.SystemRoots...)
 }
 
 // findUnlistedRoots finds roots that are missing from the join document, although OpenBao sends

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -26,7 +26,7 @@ func (r *Rotation) planAnnounce() {
 		return
 	}
 	permitted := r.nextPermittedDomains()
-	pending := fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() || r.mustKeepAnnouncing(a) })
+	pending := lists.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() || r.mustKeepAnnouncing(a) })
 	r.planNewRoots(pending, permitted)
 	for _, a := range pending {
 		if a.issuerWithKey(a.root) == nil && a.crossCert() == nil {
@@ -106,7 +106,7 @@ func (r *Rotation) planNextCAs(a *authority) {
 // pinDefaultIssuers turns off default_follows_latest_issuer, so that a new CA does not start
 // issuing as soon as it is created.
 func (r *Rotation) pinDefaultIssuers(a *authority) {
-	for _, mount := range fleet.Union([]string{a.mount}, cmp.Or(a.issuerWithKey(a.root), a.signer()).Mount) {
+	for _, mount := range lists.Union([]string{a.mount}, cmp.Or(a.issuerWithKey(a.root), a.signer()).Mount) {
 		const field = "default_follows_latest_issuer"
 		if config := r.Bao.Read(mount + "/config/issuers"); config[field] == true {
 			r.Add("turn off "+field+" in "+mount, openbao.Write(mount+"/config/issuers", openbao.Fields{"default": config["default"], field: false}))
@@ -151,7 +151,7 @@ func (a *authority) createSigner(bao *openbao.Client) {
 // announcedCAs returns the new CAs that hosts must see in the mount's chain. The entry of a CA that
 // does not exist yet is nil.
 func (a *authority) announcedCAs() []*openbao.CA {
-	return fleet.Union(nil, a.nextSigner(), a.importedNextRoot(), a.crossCert())
+	return lists.Union(nil, a.nextSigner(), a.importedNextRoot(), a.crossCert())
 }
 
 func (a *authority) isAnnounced() bool {
@@ -172,14 +172,14 @@ func (a *authority) announce(bao *openbao.Client) {
 		return
 	}
 	// Cap each certificate's expiry at that of its CA, as "omen init" does for the original CA.
-	for _, ca := range fleet.Filter(added, func(ca *openbao.CA) bool { return ca.KeyID != "" }) {
+	for _, ca := range lists.Filter(added, func(ca *openbao.CA) bool { return ca.KeyID != "" }) {
 		bao.Apply(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
 	}
-	chain := fleet.Filter(a.cas, func(ca *openbao.CA) bool {
+	chain := lists.Filter(a.cas, func(ca *openbao.CA) bool {
 		return ca.Mount == a.mount && slices.ContainsFunc(old.Chain, ca.Certificate().Equal)
 	})
-	bao.Apply(manualChainChange(fleet.Union(added, old)))
-	bao.Apply(manualChainChange(fleet.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
+	bao.Apply(manualChainChange(lists.Union(added, old)))
+	bao.Apply(manualChainChange(lists.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
 }
 
 // manualChainChange returns the change that sets the manual chain of cas[0] to cas. OpenBao sends that chain
@@ -210,7 +210,7 @@ func (r *Rotation) nextPermittedDomains() map[*authority][]string {
 		if a.mount == r.fleet.PKI.Path {
 			domains[a] = r.requestedDomains(a, source)
 		}
-		if !a.hasSwitched() && !fleet.SameSet(domains[a], source.PermittedDNSDomains) {
+		if !a.hasSwitched() && !lists.SameSet(domains[a], source.PermittedDNSDomains) {
 			r.checkRoleNames(a, domains[a])
 		}
 	}
@@ -221,7 +221,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 	requested := permittedDomainsFor(r.opts.Domains, old)
 	if next := a.nextRootIssuer(); next != nil {
 		existing := next.Certificate().PermittedDNSDomains
-		if len(requested) > 0 && !fleet.SameSet(requested, existing) {
+		if len(requested) > 0 && !lists.SameSet(requested, existing) {
 			r.Bao.Failf("finish this rotation without --domain, then start another one",
 				"the new root %q already exists and is valid for %s", x509util.CommonName(next.Certificate()), describeConstraints(existing))
 		}
@@ -241,7 +241,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 // would still sign that name, but every client would reject the certificate.
 func (r *Rotation) checkRoleNames(a *authority, permitted []string) {
 	for _, role := range r.Bao.Roles([]string{a.mount}, func(string) bool { return true }) {
-		names := fleet.Filter(role.Domains, func(name string) bool {
+		names := lists.Filter(role.Domains, func(name string) bool {
 			_, err := netip.ParseAddr(name)
 			return err != nil
 		})

@@ -8,9 +8,9 @@ import (
 	"crypto/x509"
 	"slices"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
@@ -40,7 +40,7 @@ func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*autho
 			break
 		}
 		roots := m.Roots()
-		a := &authority{mount: m.Path, roots: roots, root: roots[0], mounts: fleet.Union([]string{m.Path, RootMountOf(m.Path)}, bao.PKIMounts...)}
+		a := &authority{mount: m.Path, roots: roots, root: roots[0], mounts: lists.Union([]string{m.Path, RootMountOf(m.Path)}, bao.PKIMounts...)}
 		if len(roots) > 1 {
 			a.next = roots[len(roots)-1]
 		}

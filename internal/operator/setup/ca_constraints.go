@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -22,9 +22,9 @@ const permittedDomainsField = "permitted_dns_domains"
 // invalid under a CA that does not permit it.
 func permittedDomainsFor(domains []string, currentRoot *x509.Certificate) []string {
 	if len(domains) == 0 || len(namesOutsideDomains([]string{"localhost"}, currentRoot.PermittedDNSDomains)) > 0 {
-		return fleet.Union(nil, domains...)
+		return lists.Union(nil, domains...)
 	}
-	return fleet.Union(fleet.Union(nil, domains...), "localhost")
+	return lists.Union(lists.Union(nil, domains...), "localhost")
 }
 
 // withPermittedDomains adds name constraints, if there are any, to a request that creates a CA.
@@ -89,7 +89,7 @@ func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 // rotation cannot do that, because hosts reject a new root with wider constraints.
 // The suggested CA keeps the existing domains, because the fleet's names are in them.
 func widerDomainsHint(existing, added []string) string {
-	domains := fleet.Union(domainFlags(existing), added...)
+	domains := lists.Union(domainFlags(existing), added...)
 	return "leave out --domain. To cover other domains, create a CA in new mounts, which requires every host to join again: " + commandWithDomains(domains, "omen", "init", "--pki", "NAME")
 }
 
@@ -102,8 +102,8 @@ func commandWithDomains(domains []string, command ...string) string {
 
 // domainFlags returns the values of --domain that cover the given name constraints.
 func domainFlags(permitted []string) (domains []string) {
-	for _, domain := range fleet.Subtract(permitted, "localhost") {
-		domains = fleet.Union(domains, strings.TrimPrefix(domain, "."))
+	for _, domain := range lists.Subtract(permitted, "localhost") {
+		domains = lists.Union(domains, strings.TrimPrefix(domain, "."))
 	}
 	return domains
 }

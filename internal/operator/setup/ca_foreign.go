@@ -3,8 +3,8 @@
 package setup
 
 import (
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // TrustedForeignRootHint is the hint for a result of [ForeignRoots]. Deleting the root from OpenBao
@@ -22,6 +22,6 @@ func ForeignRoots(h openbao.Host, known []string) []string {
 	if h.Report == nil || h.Report.Document == "" {
 		return nil
 	}
-	unknown := fleet.Subtract(reportedRoots(h), known...)
-	return fleet.Subtract(unknown, h.Report.LocalRoots...)
+	unknown := lists.Subtract(reportedRoots(h), known...)
+	return lists.Subtract(unknown, h.Report.LocalRoots...)
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -119,7 +119,7 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 // planNewRoots adds the steps that create the missing new roots and record them in a draft join
 // document.
 func (r *Rotation) planNewRoots(pending []*authority, permitted map[*authority][]string) {
-	missing := fleet.Filter(pending, func(a *authority) bool { return a.next == nil })
+	missing := lists.Filter(pending, func(a *authority) bool { return a.next == nil })
 	for _, a := range missing {
 		r.pinDefaultIssuers(a)
 		r.planRoot(a, permitted[a])
@@ -156,7 +156,7 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 	if !exists {
 		r.Add("create the mount "+mount+", to keep the new root's key separate from "+a.mount,
 			newPKIMount(mount, rootMountDescription, tenYears), openbao.Write(mount+"/config/crl", openbao.Fields{"auto_rebuild": true}))
-		a.mounts = fleet.Union(a.mounts, mount)
+		a.mounts = lists.Union(a.mounts, mount)
 	}
 	description := fmt.Sprintf("create the root CA %q in %s", name, mount)
 	if a.mount == r.fleet.PKI.Path {

@@ -9,8 +9,8 @@ import (
 	"math"
 	"slices"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -27,7 +27,7 @@ func DescribeMissingPathLimit(ca *x509.Certificate, mount string) string {
 // IntermediatesWithoutPathLimit returns the intermediate CAs that lack a path length limit and whose key
 // is in OpenBao. See [lacksPathLimit] for the exact condition.
 func IntermediatesWithoutPathLimit(cas []*openbao.CA, roots []*x509.Certificate) []*openbao.CA {
-	return fleet.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && lacksPathLimit(ca.Certificate(), roots) })
+	return lists.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && lacksPathLimit(ca.Certificate(), roots) })
 }
 
 // lacksPathLimit reports whether ca is an intermediate CA without a path length limit of its own. That

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -64,7 +64,7 @@ type LaggingHost struct {
 func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 	f := bao.RequireFleet()
 	r := &Rotation{Plan: &plan.Plan{Bao: bao, Lock: &f.Lock}, LaggingHosts: []LaggingHost{}, opts: opts, fleet: f, authorities: readAuthorities(bao, f)}
-	if inProgress := fleet.Filter(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
+	if inProgress := lists.Filter(r.authorities, func(a *authority) bool { return len(a.roots) > 1 }); len(inProgress) > 0 {
 		r.authorities = inProgress // skip CAs that were added after the rotation began
 	}
 	r.hosts = r.hostsToWaitFor()
@@ -88,7 +88,7 @@ func (r *Rotation) hostsToWaitFor() []openbao.Host {
 			r.Bao.Failf(`run "omen hosts" to list the hosts`, "--without: there is no host %s", name)
 		}
 	}
-	return fleet.Filter(hosts, func(h openbao.Host) bool { return h.HasLoggedIn() && !slices.Contains(r.opts.SkipHosts, h.Name) })
+	return lists.Filter(hosts, func(h openbao.Host) bool { return h.HasLoggedIn() && !slices.Contains(r.opts.SkipHosts, h.Name) })
 }
 
 // planSwitch plans to issue from the new CAs once all hosts trust them. The CA for Keylime clients
@@ -96,7 +96,7 @@ func (r *Rotation) hostsToWaitFor() []openbao.Host {
 // anything, so it switches without waiting for hosts.
 func (r *Rotation) planSwitch() {
 	pending := r.unswitchedCAs()
-	due := fleet.Filter(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
+	due := lists.Filter(pending, func(a *authority) bool { return isExpired(a.root) || isExpired(a.signer().Certificate()) })
 	if len(due) == 0 {
 		if len(pending) > 0 && !r.checkHostsTrustNextRoots() {
 			return
@@ -112,7 +112,7 @@ func (r *Rotation) planSwitch() {
 }
 
 func (r *Rotation) unswitchedCAs() []*authority {
-	return fleet.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
+	return lists.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
 // planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. The old

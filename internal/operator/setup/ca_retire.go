@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -27,7 +27,7 @@ func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.IssuedCer
 // validCertificates returns the valid certificates in a mount that the given CAs have signed,
 // excluding the fleet's own CAs. A certificate is included if OpenBao does not list its issuer.
 func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...*openbao.CA) []openbao.IssuedCertificate {
-	return fleet.Filter(bao.ValidCertificates(mount), func(issued openbao.IssuedCertificate) bool {
+	return lists.Filter(bao.ValidCertificates(mount), func(issued openbao.IssuedCertificate) bool {
 		isSigner := func(ca *openbao.CA) bool {
 			return issued.Issuer == "" || issued.Issuer == ca.Certificate().Subject.String()
 		}
@@ -76,7 +76,7 @@ func (r *Rotation) planDelete() {
 
 // oldIssuers returns the CAs in the issuing mount that belong to the old root's hierarchy.
 func (a *authority) oldIssuers() []*openbao.CA {
-	return fleet.Filter(a.oldHierarchy, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
+	return lists.Filter(a.oldHierarchy, func(ca *openbao.CA) bool { return ca.Mount == a.mount })
 }
 
 func (r *Rotation) countOldCertificates(a *authority) {
@@ -100,14 +100,14 @@ func (r *Rotation) planRetirement(a *authority) {
 	keys := a.retiredKeys(r.Bao)
 	var changes []openbao.Change
 	var names []string
-	for _, ca := range fleet.Filter(toDelete, func(ca *openbao.CA) bool { return ca.KeyID != "" && !a.isKeyStillUsed(ca.KeyID, toDelete) }) {
+	for _, ca := range lists.Filter(toDelete, func(ca *openbao.CA) bool { return ca.KeyID != "" && !a.isKeyStillUsed(ca.KeyID, toDelete) }) {
 		path := ca.Mount + "/key/" + ca.KeyID
 		changes = append(changes, openbao.Write(path, openbao.Fields{"key_name": retiredKeyPrefix + ca.KeyID}))
-		keys = fleet.Union(keys, path)
+		keys = lists.Union(keys, path)
 		names = append(names, fmt.Sprintf("%q in %s", x509util.CommonName(ca.Certificate()), ca.Mount))
 	}
 	// Reset the manual chains, which must not refer to a deleted issuer.
-	for _, ca := range fleet.Union(a.oldIssuers(), a.signer()) {
+	for _, ca := range lists.Union(a.oldIssuers(), a.signer()) {
 		changes = append(changes, openbao.Patch(ca.Path(), openbao.Fields{"manual_chain": []string{}}))
 	}
 	for _, ca := range toDelete {
@@ -125,7 +125,7 @@ func (r *Rotation) planRetirement(a *authority) {
 // intermediates for certificates that the root signed outside the fleet. The intermediates follow
 // bottom-up, so that the remaining ones still chain to the root.
 func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
-	toDelete := fleet.Filter(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
+	toDelete := lists.Filter(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
 	old := a.oldIssuers()
 	keyIssuer := a.issuerWithKey(a.root)
 	foreign := a.foreignCertificates(r.Bao)
@@ -135,7 +135,7 @@ func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
 		toDelete = append(toDelete, keyIssuer)
 	}
 	slices.Reverse(old)
-	return fleet.Union(toDelete, old...)
+	return lists.Union(toDelete, old...)
 }
 
 // isKeyStillUsed reports whether a key belongs to an issuer that is not in toDelete.
@@ -146,7 +146,7 @@ func (a *authority) isKeyStillUsed(keyID string, toDelete []*openbao.CA) bool {
 // retiredKeys returns the paths of the CA keys that an interrupted run marked for deletion and left
 // without an issuer.
 func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
-	for _, mount := range fleet.Union([]string{a.mount}, a.nextRootIssuer().Mount) {
+	for _, mount := range lists.Union([]string{a.mount}, a.nextRootIssuer().Mount) {
 		for id, key := range bao.PKIKeys(mount) {
 			if key.Name == retiredKeyPrefix+id && !a.isKeyStillUsed(id, nil) {
 				paths = append(paths, mount+"/key/"+id)

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -23,7 +23,7 @@ func SecondCARoots(bao *openbao.Client, h openbao.Host, known []string) (roots [
 	if h.Report == nil || h.Report.Document == "" {
 		return nil
 	}
-	if h.Report.LocalRoots != nil || len(fleet.Subtract(h.Report.Roots, known...)) == 0 {
+	if h.Report.LocalRoots != nil || len(lists.Subtract(h.Report.Roots, known...)) == 0 {
 		return nil
 	}
 	for _, mount := range secondCAMounts(bao.Child(), h) {
@@ -31,7 +31,7 @@ func SecondCARoots(bao *openbao.Client, h openbao.Host, known []string) (roots [
 			roots = append(roots, found[0])
 		}
 	}
-	return fleet.Subtract(roots, h.Report.SystemRoots...) // the system trust store gets only the fleet's roots
+	return lists.Subtract(roots, h.Report.SystemRoots...) // the system trust store gets only the fleet's roots
 }
 
 // secondCAMounts returns the mounts of a host's installed certificates, except those in its join document.
@@ -45,22 +45,22 @@ func secondCAMounts(bao *openbao.Client, h openbao.Host) (mounts []string) {
 		var granted []string
 		for _, rule := range rules {
 			if mount, found := strings.CutSuffix(rule.Path, "/sign/"+h.Name+"."+cert.Name); found && rule.AllowsWrite() {
-				granted = fleet.Union(granted, mount)
+				granted = lists.Union(granted, mount)
 			}
 		}
 		// While a fleet moves to a different CA, the policy grants a certificate in two mounts.
 		if cert.Serial != "" && len(granted) == 1 {
-			mounts = fleet.Union(mounts, granted[0])
+			mounts = lists.Union(mounts, granted[0])
 		}
 	}
-	return fleet.Subtract(mounts, openbao.Fleet{Document: *document}.Mounts()...)
+	return lists.Subtract(mounts, openbao.Fleet{Document: *document}.Mounts()...)
 }
 
 // rootsOfIssuer returns the fingerprints of the roots to which the first CA of a chain leads.
 func rootsOfIssuer(chain []*x509.Certificate) (roots []string) {
 	for _, ca := range chain {
 		if x509util.IsSelfSignedCA(ca) && joindoc.ChainsTo(chain[0], ca, chain) {
-			roots = fleet.Union(roots, x509util.Fingerprint(ca))
+			roots = lists.Union(roots, x509util.Fingerprint(ca))
 		}
 	}
 	return roots

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // InitOptions holds the options for [Init]. Empty fields are detected automatically or have a
@@ -168,7 +169,7 @@ func (i *initializer) planConfig() {
 	audiences := config.Audiences
 	for _, address := range i.desired.Addresses {
 		audience, _ := attest.Audience(address, i.Bao.Namespace, i.Bao.AuthPath) // findAddresses has validated the address
-		audiences = fleet.Union(audiences, audience)
+		audiences = lists.Union(audiences, audience)
 	}
 	if len(audiences) > len(config.Audiences) {
 		set("audiences", audiences, "let hosts log in at "+strings.Join(i.desired.Addresses, ", "))

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
@@ -105,7 +105,7 @@ func (i *initializer) planKeylime() {
 func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	requested := permittedDomainsFor(i.opts.Domains, root)
 	existing := root.PermittedDNSDomains
-	if len(requested) == 0 || fleet.SameSet(requested, existing) {
+	if len(requested) == 0 || lists.SameSet(requested, existing) {
 		return
 	}
 	hint := widerDomainsHint(existing, i.opts.Domains)

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // checkFleetNames records an error if the fleet would switch to a CA whose name constraints exclude a
@@ -39,7 +40,7 @@ func (i *initializer) checkFleetNames(mount string) {
 // checkWildcards records an error if a host's wildcard covers an address that OpenBao is about to publish.
 // That host could impersonate OpenBao to every client that trusts the fleet's root.
 func (i *initializer) checkWildcards() {
-	added := fleet.Subtract(i.desired.Addresses, i.current.Addresses...)
+	added := lists.Subtract(i.desired.Addresses, i.current.Addresses...)
 	if i.current.PKI.Path == "" || len(added) == 0 {
 		return
 	}
@@ -66,5 +67,5 @@ func (i *initializer) hostRoles() []*pkirole.Role {
 		return roles
 	}
 	isSigner := func(path string) bool { return i.mounts[path+"/"].Description == SignerMountDescription }
-	return i.Bao.Roles(fleet.Filter(i.mounts.PathsOfType("pki"), isSigner), isEnrolled)
+	return i.Bao.Roles(lists.Filter(i.mounts.PathsOfType("pki"), isSigner), isEnrolled)
 }

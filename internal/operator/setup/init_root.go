@@ -6,9 +6,9 @@ import (
 	"crypto/x509"
 	"slices"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -59,7 +59,7 @@ func (i *initializer) documentMount(path string, current *joindoc.Mount) joindoc
 // root. The issuing mount does not count. Such a root is safe to adopt, because any token that
 // could create it already controls the current root.
 func (i *initializer) sharesRootMount(root *x509.Certificate, current *joindoc.Mount) bool {
-	for _, mount := range fleet.Subtract(i.mounts.PathsOfType("pki"), current.Path) {
+	for _, mount := range lists.Subtract(i.mounts.PathsOfType("pki"), current.Path) {
 		cas := i.Bao.Child().CAs(mount) // ignore errors from mounts that omen does not manage
 		hasKeyOf := func(cert *x509.Certificate) bool {
 			return slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" && ca.Certificate().Equal(cert) })

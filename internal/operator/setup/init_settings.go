@@ -5,8 +5,8 @@ package setup
 import (
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // planSettings tunes a PKI mount for many short-lived certificates. OpenBao's defaults suit a few
@@ -80,8 +80,8 @@ func (i *initializer) changesToEnable(path string, settings ...string) (changes 
 // certificate.
 func (i *initializer) auditKeyChanges(path string) []openbao.Change {
 	config := i.mounts[path+"/"].Config
-	requestKeys := fleet.Union(config.RequestKeys, "csr", "serial_number")
-	responseKeys := fleet.Union(config.ResponseKeys, "certificate", "serial_number")
+	requestKeys := lists.Union(config.RequestKeys, "csr", "serial_number")
+	responseKeys := lists.Union(config.ResponseKeys, "certificate", "serial_number")
 	if len(requestKeys) == len(config.RequestKeys) && len(responseKeys) == len(config.ResponseKeys) {
 		return nil
 	}

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // A grant gives capabilities on a list of paths. Both lists are separated by spaces. A path may
@@ -83,7 +83,7 @@ func (p staffPolicy) change() openbao.Change {
 
 // staffPolicies returns the policies for a fleet. See [rootMounts] for existing and toCreate.
 func staffPolicies(f openbao.Fleet, existing, toCreate []string) []staffPolicy {
-	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": fleet.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
+	mounts := map[string][]string{"AUTH": {f.AuthPath}, "PKI": f.Mounts(), "CA": lists.Union(f.Mounts(), slices.Concat(existing, toCreate)...)}
 	newMountPaths := slices.Concat(openbao.ConcatPaths([]string{"sys/mounts/"}, toCreate...), openbao.ConcatPaths(toCreate, "/config/crl"))
 	mountGrants := []grant{{"update", strings.Join(newMountPaths, " "), ""}}
 	return []staffPolicy{
@@ -132,7 +132,7 @@ func formatGrants(mounts map[string][]string, grants []grant) string {
 	for _, g := range grants {
 		for pattern := range strings.FieldsSeq(g.paths) {
 			for _, path := range expandPlaceholder(pattern, mounts) {
-				rules = fleet.Union(rules, fmt.Sprintf("path %q { capabilities = [\"%s\"]%s }\n", path, strings.ReplaceAll(g.capabilities, " ", `", "`), g.extraFields))
+				rules = lists.Union(rules, fmt.Sprintf("path %q { capabilities = [\"%s\"]%s }\n", path, strings.ReplaceAll(g.capabilities, " ", `", "`), g.extraFields))
 			}
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/signedboot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -30,7 +30,7 @@ type BootAdvice struct {
 // AdviseOnBoot returns the advice for a host whose boot was refused.
 func (h *Host) AdviseOnBoot(auth string, boots []*openbao.BootVerdict) BootAdvice {
 	command := []string{"omen", "baseline", "promote", h.Name}
-	refused := fleet.Filter(boots, func(b *openbao.BootVerdict) bool { return !b.Accepted })
+	refused := lists.Filter(boots, func(b *openbao.BootVerdict) bool { return !b.Accepted })
 	if len(refused) == 0 {
 		return BootAdvice{Command: termsafe.Command(command...)}
 	}
@@ -45,7 +45,7 @@ func (h *Host) AdviseOnBoot(auth string, boots []*openbao.BootVerdict) BootAdvic
 		return advice
 	case len(h.PCRDigests) > 0 && last.State.Unmeasured() != "":
 		// "omen baseline promote" refuses a boot that the firmware did not measure.
-		digests := fleet.Union(h.PCRDigests, last.State.PCRDigest)
+		digests := lists.Union(h.PCRDigests, last.State.PCRDigest)
 		command = []string{"bao", "write", auth + "/host/" + h.Name, "pcr_digests=" + strings.Join(digests, ",")}
 	case len(boots) > 1:
 		command = append(command, "--role", last.Role)

@@ -11,11 +11,11 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Certificate describes a certificate that a PKI role allows a host to request.
@@ -137,7 +137,7 @@ func dropStaleRoles(bao *openbao.Client, hosts []*Host) {
 			}
 			mountsOf[h.Report.Document] = used
 		}
-		current := fleet.Filter(h.Certificates, func(c *Certificate) bool { return slices.Contains(used, c.PKIRole.Mount) })
+		current := lists.Filter(h.Certificates, func(c *Certificate) bool { return slices.Contains(used, c.PKIRole.Mount) })
 		h.Certificates = slices.DeleteFunc(h.Certificates, func(c *Certificate) bool {
 			return !slices.Contains(current, c) && slices.ContainsFunc(current, func(other *Certificate) bool { return other.Name == c.Name })
 		})
@@ -228,7 +228,7 @@ func (idx *roleIndex) add(h *Host, r *pkirole.Role) *Certificate {
 	switch latest := condition.LatestExpiry(h.Host, r.MaxLifetime(), time.Now()); {
 	case !h.HasLoggedIn() || r.MaxLifetime() > 0 && latest.Before(time.Now()):
 	case !r.NoStore:
-		idx.mounts = fleet.Union(idx.mounts, r.Mount)
+		idx.mounts = lists.Union(idx.mounts, r.Mount)
 	case r.MaxLifetime() > 0:
 		c.Estimated = true
 		c.NotAfter = latest
@@ -267,7 +267,7 @@ func (idx *roleIndex) candidatesInAnyMount(issued openbao.IssuedCertificate) []*
 func (idx *roleIndex) assign(issued openbao.IssuedCertificate) {
 	matches := idx.candidates(issued)
 	exact := slices.DeleteFunc(slices.Clone(matches), func(c *Certificate) bool {
-		return !fleet.SameSet(c.PKIRole.Domains, issued.Names) && !fleet.SameSet(c.Names, issued.Names)
+		return !lists.SameSet(c.PKIRole.Domains, issued.Names) && !lists.SameSet(c.Names, issued.Names)
 	})
 	if len(exact) > 0 {
 		matches = exact

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Host is a host record together with the host's certificates.
@@ -48,10 +49,10 @@ func ExpandPatterns(bao *openbao.Client, args []string) (names []string) {
 			}
 		}
 		for _, h := range hosts {
-			names = fleet.Union(names, h.Name)
+			names = lists.Union(names, h.Name)
 		}
 		if len(hosts) == 0 {
-			names = fleet.Union(names, arg)
+			names = lists.Union(names, arg)
 		}
 	}
 	return names
@@ -130,7 +131,7 @@ func (h *Host) WantedSecrets(file *fleet.Fleet) (secrets []string) {
 	}
 	if h.Report != nil {
 		for _, secret := range h.Report.Secrets {
-			secrets = fleet.Union(secrets, secret.Name)
+			secrets = lists.Union(secrets, secret.Name)
 		}
 	}
 	return secrets

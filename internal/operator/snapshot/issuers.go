@@ -6,9 +6,9 @@ import (
 	"crypto/x509"
 	"slices"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // IssuerSettings holds the settings that can keep an issuer from signing.
@@ -39,11 +39,11 @@ func (r *reader) readIssuers() {
 		used = r.Fleet.Value.Mounts()
 	}
 	for _, h := range r.Hosts {
-		used = fleet.Union(used, r.MountsOf(h)...)
+		used = lists.Union(used, r.MountsOf(h)...)
 	}
 	mounts := r.Mounts
 	for _, mount := range used {
-		mounts = fleet.Union(mounts, setup.DedicatedRootMounts(mount)...)
+		mounts = lists.Union(mounts, setup.DedicatedRootMounts(mount)...)
 	}
 	for _, mount := range mounts {
 		section := readSection(r.bao, func(bao *openbao.Client) []*openbao.CA { return bao.CAs(mount) })

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // PlanQuery selects the hosts of a fleet file that a plan covers. The zero value selects all hosts.
@@ -35,7 +36,7 @@ func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *fleet.Observe
 	for _, record := range bao.Hosts() { // all records, because any host may own a selected host's TPM
 		o.Hosts[record.Name] = record
 	}
-	entries := fleet.Filter(file.Hosts, o.Covers)
+	entries := lists.Filter(file.Hosts, o.Covers)
 	for _, entry := range entries {
 		if record, enrolled := o.RecordOf(entry); enrolled {
 			r.Hosts = append(r.Hosts, &Host{Host: record})
@@ -72,7 +73,7 @@ func namesOf(entries []*fleet.Host) (names []string) {
 	for _, entry := range entries {
 		names = append(names, entry.Name, entry.PreviousName)
 	}
-	return fleet.Subtract(names, "")
+	return lists.Subtract(names, "")
 }
 
 func (r *reader) fillPermissions(o *fleet.Observed, selected selection) {

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Read reads all hosts, and everything that their renewals depend on. file may be nil. It returns an
@@ -81,7 +82,7 @@ func (r *reader) readAll(selected selection) {
 	r.readCluster()
 	r.HostPolicies = readSection(r.bao, selected.readPolicies)
 	r.readIdentities()
-	r.readBoots(fleet.Filter(r.Hosts, r.needsBootExplained))
+	r.readBoots(lists.Filter(r.Hosts, r.needsBootExplained))
 	if paths := r.wantedSecretPaths(); len(paths) > 0 {
 		r.readSecrets(paths)
 	}
@@ -142,7 +143,7 @@ func (r *reader) readLoginSettings() {
 }
 
 func (r *reader) readIdentities() {
-	hosts := fleet.Filter(r.Hosts, (*Host).CanRenew)
+	hosts := lists.Filter(r.Hosts, (*Host).CanRenew)
 	r.DisabledIdentities = readSection(r.bao, func(bao *openbao.Client) map[string]bool {
 		disabled := map[string]bool{}
 		for i, entities := range openbao.ParallelMap(hosts, func(h *Host) []*openbao.Entity { return bao.Entities(h.Host) }) {
@@ -167,7 +168,7 @@ func (r *reader) readBoots(hosts []*Host) {
 }
 
 func (r *reader) wantedSecretPaths() (paths []string) {
-	for _, h := range fleet.Filter(r.Hosts, (*Host).CanRenew) {
+	for _, h := range lists.Filter(r.Hosts, (*Host).CanRenew) {
 		for _, name := range h.WantedSecrets(r.file) {
 			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
 		}
@@ -199,7 +200,7 @@ func (r *reader) readSecrets(paths []string) {
 
 // readBans ignores errors, because a ban only explains why a host has no record.
 func (r *reader) readBans() {
-	listed := fleet.Filter(r.Hosts, func(h *Host) bool { return r.file.Find(h.Name) != nil })
+	listed := lists.Filter(r.Hosts, func(h *Host) bool { return r.file.Find(h.Name) != nil })
 	if r.file != nil && len(listed) < len(r.file.Hosts) {
 		r.Bans = r.bao.Child().Bans()
 	}

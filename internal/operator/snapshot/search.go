@@ -12,8 +12,8 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Search is the result of [SearchCertificates].
@@ -50,16 +50,16 @@ func SearchCertificates(bao *openbao.Client, names []string) *Search {
 	hosts := Hosts(bao, HostQuery{})
 	s := &searcher{bao: bao, granted: map[string][]*Host{}, reporters: reportersBySerial(hosts), names: map[string]bool{}}
 	s.index = newRoleIndex(hosts, selectFleet(hosts).readRoles(bao, bao.PKIMounts))
-	s.Hosts = fleet.Filter(hosts, func(h *Host) bool { return slices.Contains(names, h.Name) })
+	s.Hosts = lists.Filter(hosts, func(h *Host) bool { return slices.Contains(names, h.Name) })
 	s.NotFound = map[string][]report.Certificate{}
 	if len(s.Hosts) == 0 {
 		bao.Fail(HostNotFound(names...))
 	}
 	mounts := fleetMounts(bao)
 	for _, h := range s.Hosts {
-		mounts = fleet.Union(mounts, s.readGrants(h)...)
+		mounts = lists.Union(mounts, s.readGrants(h)...)
 		for _, c := range h.Certificates {
-			mounts = fleet.Union(mounts, c.PKIRole.Mount)
+			mounts = lists.Union(mounts, c.PKIRole.Mount)
 			s.addNames(c.Names)
 		}
 	}
@@ -68,7 +68,7 @@ func SearchCertificates(bao *openbao.Client, names []string) *Search {
 	}
 	for _, h := range s.Hosts {
 		for _, reported := range h.installedCertificates() {
-			if !s.lookUp(reported.Serial, fleet.Union(mounts, bao.PKIMounts...)) {
+			if !s.lookUp(reported.Serial, lists.Union(mounts, bao.PKIMounts...)) {
 				s.NotFound[h.Name] = append(s.NotFound[h.Name], reported)
 			}
 		}
@@ -88,7 +88,7 @@ func fleetMounts(bao *openbao.Client) (mounts []string) {
 		return bao.PKIMounts
 	}
 	for _, document := range documents {
-		mounts = fleet.Union(mounts, openbao.Fleet{Document: *document}.Mounts()...)
+		mounts = lists.Union(mounts, openbao.Fleet{Document: *document}.Mounts()...)
 	}
 	return mounts
 }
@@ -102,8 +102,8 @@ func (s *searcher) readGrants(h *Host) (mounts []string) {
 	}
 	for _, rule := range rules {
 		if mount := grantedMount(rule, s.bao.PKIMounts); mount != "" {
-			mounts = fleet.Union(mounts, mount)
-			s.granted[mount] = fleet.Union(s.granted[mount], h)
+			mounts = lists.Union(mounts, mount)
+			s.granted[mount] = lists.Union(s.granted[mount], h)
 		}
 	}
 	return mounts

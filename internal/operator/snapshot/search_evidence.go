@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -32,12 +32,12 @@ type FoundCertificate struct {
 func (s *searcher) attribute(issued openbao.IssuedCertificate, cert *x509.Certificate) FoundCertificate {
 	found := FoundCertificate{IssuedCertificate: issued, Reporters: s.reporters[issued.Serial], allNames: issued.Names}
 	if cert != nil {
-		found.allNames = fleet.Union(found.allNames, x509util.AltNames(cert)...)
+		found.allNames = lists.Union(found.allNames, x509util.AltNames(cert)...)
 	}
 	found.allNames = withoutExtraEmails(found.allNames)
 	issued.Names = withoutExtraEmails(issued.Names)
 	for _, c := range s.candidates(issued) {
-		found.Owners = fleet.Union(found.Owners, c.PKIRole.Host())
+		found.Owners = lists.Union(found.Owners, c.PKIRole.Host())
 		if c.explains(found) {
 			found.IsExplained = true
 		}
@@ -48,7 +48,7 @@ func (s *searcher) attribute(issued openbao.IssuedCertificate, cert *x509.Certif
 // withoutExtraEmails drops email addresses, unless there is no other name. OpenBao signs the DNS name
 // x@NAME for any role that allows NAME, with which a host could make a certificate match no role.
 func withoutExtraEmails(names []string) []string {
-	others := fleet.Filter(names, func(name string) bool { return !strings.Contains(name, "@") })
+	others := lists.Filter(names, func(name string) bool { return !strings.Contains(name, "@") })
 	if len(others) == 0 {
 		return names
 	}
@@ -80,7 +80,7 @@ func (c *Certificate) explains(found FoundCertificate) bool {
 // addNames records names of a selected host. Every Keylime host has the loopback names, so they
 // identify no host.
 func (s *searcher) addNames(names []string) {
-	for _, name := range fleet.Subtract(names, "localhost", "127.0.0.1", "::1") {
+	for _, name := range lists.Subtract(names, "localhost", "127.0.0.1", "::1") {
 		s.names[strings.ToLower(name)] = true
 	}
 }
@@ -91,7 +91,7 @@ func reportersBySerial(hosts []*Host) map[string][]string {
 	reporters := map[string][]string{}
 	for _, h := range hosts {
 		for _, c := range h.installedCertificates() {
-			reporters[c.Serial] = fleet.Union(reporters[c.Serial], h.Name)
+			reporters[c.Serial] = lists.Union(reporters[c.Serial], h.Name)
 		}
 	}
 	return reporters
@@ -102,7 +102,7 @@ func (h *Host) installedCertificates() []report.Certificate {
 	if h.Report == nil {
 		return nil
 	}
-	return fleet.Filter(h.Report.Certificates, func(c report.Certificate) bool { return c.Serial != "" })
+	return lists.Filter(h.Report.Certificates, func(c report.Certificate) bool { return c.Serial != "" })
 }
 
 func (h *Host) hasRoleIn(mount string) bool {

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // Section is a part of a snapshot that may be unreadable. A zero Value without an error means that
@@ -92,18 +93,18 @@ func (s *Snapshot) DocumentOf(h *Host) *joindoc.Document {
 // MountsOf returns the PKI mounts from which a host gets certificates or roots.
 func (s *Snapshot) MountsOf(h *Host) (mounts []string) {
 	for _, cert := range h.Certificates {
-		mounts = fleet.Union(mounts, cert.PKIRole.Mount)
+		mounts = lists.Union(mounts, cert.PKIRole.Mount)
 	}
 	document := s.DocumentOf(h)
 	if document == nil {
 		return mounts
 	}
 	if len(h.Report.SystemRoots) > 0 {
-		mounts = fleet.Union(mounts, document.PKI.Path)
+		mounts = lists.Union(mounts, document.PKI.Path)
 	}
 	for _, reported := range h.Report.Certificates {
 		if h.Certificate(reported.Name) == nil {
-			mounts = fleet.Union(mounts, fleet.MountOf(document, reported.Name))
+			mounts = lists.Union(mounts, fleet.MountOf(document, reported.Name))
 		}
 	}
 	return mounts

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package fleet
+// Package lists treats short slices as sets that keep their order. No function modifies its arguments.
+package lists
 
 import "slices"
 
