@@ -216,11 +216,13 @@ func tenantCommand(command, uuid string) string {
 	return termsafe.Command("keylime_tenant", "-c", command, "--uuid", uuid)
 }
 
+// OldVerifierHint says what to do about a verifier that is too old for "attest".
+const OldVerifierHint = "Upgrade Keylime's servers, or remove attest. Renewals work without it"
+
 const (
 	noVerdictDetail    = "the verifier has no verdict on the Keylime agent yet"
 	onTenantHostPrefix = "On the tenant's host, "
 	agentDownHint      = "Check that the host is up and that its Keylime agent is running."
-	oldVerifierHint    = "Upgrade Keylime's servers, or remove attest. Renewals work without it"
 	doctorCommand      = "omen-agent doctor"
 )
 
@@ -263,9 +265,9 @@ func (e attestationExplainer) explainState(a *Attestation) {
 	}
 }
 
-// stillUsesManualPolicy reports whether an agent still uses a manually assigned runtime policy,
+// StillUsesManualPolicy reports whether an agent still uses a manually assigned runtime policy,
 // although the fleet file specifies a policy for it.
-func stillUsesManualPolicy(r keylimestate.Record) bool {
+func StillUsesManualPolicy(r keylimestate.Record) bool {
 	return r.Settings != nil && r.Settings.Policy != "" && !r.NeedsAdd() && r.Binding.ManualPolicies.Runtime != ""
 }
 
@@ -354,7 +356,7 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 	case keylimestate.CauseManualPolicies:
 		a.setHint(updateHint(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
 	case keylimestate.CauseOldVerifier:
-		a.setHint(oldVerifierHint+".", "")
+		a.setHint(OldVerifierHint+".", "")
 	case keylimestate.CauseRollout:
 		a.setHint("The rollout continues once a host passes the policy. If that host fails, repair it, correct the policy, or put the previous policy back into the fleet file.", "")
 	case keylimestate.CauseRefused:

@@ -13,7 +13,7 @@ import (
 func (e attestationExplainer) explainAttested(a *Attestation) {
 	switch {
 	case e.NeedsAdd():
-		a.Detail = "the verifier does not use the host's current settings yet" + policySuffix(e.Settings.Policy)
+		a.Detail = "the verifier does not use the host's current settings yet" + PolicySuffix(e.Settings.Policy)
 		a.setHint("Omen adds the Keylime agent to the verifier again at its next poll, if the host is active.", "")
 	case e.Status.Drifted:
 		a.Detail = "the Keylime agent was updated by hand, or a database was restored, so the host is now " + a.String()
@@ -26,7 +26,7 @@ func (e attestationExplainer) explainAttested(a *Attestation) {
 		if e.Status.Push && e.Settings != nil {
 			a.setHint(a.Hint+" Then add the push agent again, so that Omen sees the new log.", e.applyCommand())
 		}
-	case stillUsesManualPolicy(e.Record):
+	case StillUsesManualPolicy(e.Record):
 		a.Detail = fmt.Sprintf("the Keylime agent still has the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
 		a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep the current policy.", e.applyCommand())
 	case e.Status.IMA == keylimestate.IMAUnreadable:

@@ -28,7 +28,7 @@ func (p *parser) checkBootSettings(h *Host, table map[string]value) {
 	for key, list := range map[string][]string{"boot_signers": h.BootSettings.Signers, "boot_options": h.BootSettings.Options} {
 		_, isOwn := table[key]
 		if len(list) > 0 && (isOwn && h.Boot != BootSigned || h.Boot == BootUnset) {
-			p.add(h.lineOf(key), `set boot = "signed", or remove this key`, `%s has no effect without boot = "signed"`, key)
+			p.Add(h.LineOf(key), `set boot = "signed", or remove this key`, `%s has no effect without boot = "signed"`, key)
 		}
 	}
 }

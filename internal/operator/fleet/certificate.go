@@ -49,7 +49,7 @@ func (h *Host) namesFor(c program.Certificate, listed []string) []string {
 // returns. It sets every field that isolates hosts from each other, because OpenBao's defaults for
 // omitted fields are more permissive.
 func (c Certificate) RoleFields() map[string]any {
-	fields := nameFields(c.Names)
+	fields := NameFields(c.Names)
 	lifetime := int64(c.TTL / time.Second)
 	maps.Copy(fields, map[string]any{
 		"allow_bare_domains": true, "enforce_hostnames": true, "cn_validations": []string{"hostname"},
@@ -71,8 +71,8 @@ func (c Certificate) RoleFields() map[string]any {
 	return fields
 }
 
-// nameFields returns the PKI role fields that allow the given DNS names and IP addresses.
-func nameFields(names []string) map[string]any {
+// NameFields returns the PKI role fields that allow the given DNS names and IP addresses.
+func NameFields(names []string) map[string]any {
 	domains, networks := []string{}, []string{}
 	for _, name := range names {
 		if ip, err := netip.ParseAddr(name); err == nil {

@@ -44,7 +44,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 			c.byPreviousName[h.PreviousName] = h
 		}
 	}
-	c.coverage = f.coverage()
+	c.coverage = f.Coverage()
 	c.coverage.AddServers(observed.Addresses)
 	c.rootChecks = observed.rootChecks()
 	c.checkTrustRoots()
@@ -71,7 +71,7 @@ func Compare(f *Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.warnAboutIdleAgents()
 	slices.Sort(c.diff.ExtraAccess)
 	c.diff.ExtraAccess = slices.Compact(c.diff.ExtraAccess)
-	return c.diff, c.err(f.File)
+	return c.diff, c.Err(f.File)
 }
 
 // Claim is a DNS name or IP address combined with one key usage (server or client). A claim belongs
@@ -89,7 +89,7 @@ func Claims(usages, names []string) (claims []Claim) {
 }
 
 type comparison struct {
-	errorList
+	ErrorList
 	fleet          *Fleet
 	observed       *Observed
 	options        Options
@@ -112,7 +112,7 @@ func (c *comparison) checkServers() {
 	}
 	for _, address := range c.fleet.Servers {
 		if !slices.Contains(published, address) {
-			c.add(c.fleet.serverValue.line(), `if OpenBao has a new address, publish it with "`+termsafe.Command("omen", "init", "--address", address)+
+			c.Add(c.fleet.ServerLine(), `if OpenBao has a new address, publish it with "`+termsafe.Command("omen", "init", "--address", address)+
 				`". Otherwise, correct server in the fleet file, or point BAO_ADDR at that server`,
 				"server %s does not match the OpenBao at BAO_ADDR, which hosts reach at %s", address, strings.Join(published, ", "))
 		}
@@ -126,12 +126,12 @@ func (c *comparison) collectClaims() {
 		for _, cert := range c.desiredCertificates(h) {
 			mount := c.observed.mountFor(cert.Certificate)
 			if mount == "" {
-				c.add(h.lineOf(cert.Program), `run "omen init --keylime" to create it`, "%s needs a CA for Keylime's clients, but this OpenBao has none", cert.Program)
+				c.Add(h.LineOf(cert.Program), `run "omen init --keylime" to create it`, "%s needs a CA for Keylime's clients, but this OpenBao has none", cert.Program)
 				continue
 			}
 			for _, name := range cert.Names {
 				if !ConstraintsAllow(c.observed.CAChains[mount], name) {
-					c.add(h.lineOf(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
+					c.Add(h.LineOf(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
 						cert.Program, mount, name, permittedDomainsSuffix(c.observed.CAChains[mount]))
 				}
 			}
@@ -163,7 +163,7 @@ func (c *comparison) checkConflicts() {
 	tpmOwners := c.observed.TPMOwners()
 	for _, h := range c.fleet.Hosts {
 		if ownerName, taken := tpmOwners[h.TPM]; taken && ownerName != h.Name && c.findByPreviousName(ownerName) != h {
-			c.add(h.lineOf("tpm"), "to rename the host, add was = \""+ownerName+"\" to its entry. Otherwise, remove the other host first: "+termsafe.Command("omen", "remove", ownerName),
+			c.Add(h.LineOf("tpm"), "to rename the host, add was = \""+ownerName+"\" to its entry. Otherwise, remove the other host first: "+termsafe.Command("omen", "remove", ownerName),
 				"the TPM of host %s already belongs to host %s in OpenBao", h.Name, ownerName)
 		}
 	}
@@ -186,7 +186,7 @@ func (c *comparison) checkConflicts() {
 func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 	for _, claim := range Claims(role.Usages(), role.Names()) {
 		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.findByPreviousName(host) {
-			c.add(h.lineOf(""), `if the host was renamed, add was = "`+host+`" to its entry. Otherwise, remove the name from the other host first, or list it in "shared"`,
+			c.Add(h.LineOf(""), `if the host was renamed, add was = "`+host+`" to its entry. Otherwise, remove the name from the other host first, or list it in "shared"`,
 				"%s is listed for host %s, but belongs to host %s through the PKI role %s", claim.Name, h.Name, host, path)
 		}
 	}

@@ -89,8 +89,8 @@ func (c *comparison) collectDrift(d *HostDiff, h *Host, record openbao.Host) *dr
 	case condition.Unreported:
 		c.diff.Unreported = append(c.diff.Unreported, h.Name)
 		dc.compareSettings(new(report.Report))
-		if len(h.extras()) > 0 {
-			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(h.extras()), " "))
+		if len(h.Extras()) > 0 {
+			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(h.Extras()), " "))
 		}
 	default:
 		if record.Report.Document != "" { // skip hosts whose agent.toml was written by hand

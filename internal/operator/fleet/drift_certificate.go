@@ -122,7 +122,7 @@ func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.
 	listed := lists.Filter(dc.host.Certificates(), func(c Certificate) bool { return c.Name == reported.Name })
 	hasJoined := record.Report.Document != ""
 	isListed = hasJoined && len(listed) > 0
-	facts = condition.Certificate{Exists: reported.Serial != "", Revoked: dc.observed.RevokedCerts[reported.Serial], Lifetime: maxTTL, State: reported.State}
+	facts = condition.Certificate{Exists: reported.Serial != "", Revoked: dc.observed.RevokedCerts[reported.Serial], Lifetime: MaxTTL, State: reported.State}
 	facts.Observed = condition.ObservedState(reported, record.LastReport())
 	if isListed {
 		facts.Lifetime = listed[0].TTL

@@ -47,15 +47,16 @@ func (e *Error) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// errorList collects validation errors, so that the operator can fix all of them in one edit.
-type errorList []ValidationError
+// ErrorList collects validation errors, so that the operator can fix all of them in one edit.
+type ErrorList []ValidationError
 
-func (l *errorList) add(line int, hint, format string, args ...any) {
+// Add records a problem at a line of the fleet file.
+func (l *ErrorList) Add(line int, hint, format string, args ...any) {
 	*l = append(*l, ValidationError{Line: line, Message: fmt.Sprintf(format, args...), Hint: hint})
 }
 
-// err returns the collected errors as an *[Error], sorted by line, or nil if there are none.
-func (l errorList) err(file string) error {
+// Err returns the collected errors as an *[Error], sorted by line, or nil if there are none.
+func (l ErrorList) Err(file string) error {
 	if len(l) == 0 {
 		return nil
 	}

@@ -17,10 +17,10 @@ import (
 // trustAnyName is the value of the trust key that accepts a root without name constraints.
 const trustAnyName = "any name"
 
-// extras returns the arguments of the host's join command other than program names: secrets, trust,
+// Extras returns the arguments of the host's join command other than program names: secrets, trust,
 // quarantine and Keylime settings.
-func (h *Host) extras() []program.Extra {
-	return append(buildExtras(h.Secrets, h.Trust == On, h.TrustAnyName, h.Quarantine == On), keylimeExtras(h.PushAgent, h.keylimeSettings)...)
+func (h *Host) Extras() []program.Extra {
+	return append(BuildExtras(h.Secrets, h.Trust == On, h.TrustAnyName, h.Quarantine == On), KeylimeExtras(h.PushAgent, h.KeylimeSettings)...)
 }
 
 // reportedExtras returns the extra join arguments that a host currently has, according to its
@@ -33,10 +33,11 @@ func reportedExtras(r *report.Report) []program.Extra {
 	for _, s := range r.Secrets {
 		secrets = append(secrets, s.Name)
 	}
-	return append(buildExtras(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), keylimeExtras(r.PushAgent, r.KeylimeSettings)...)
+	return append(BuildExtras(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), KeylimeExtras(r.PushAgent, r.KeylimeSettings)...)
 }
 
-func buildExtras(secrets []string, trust, anyName, quarantine bool) (extras []program.Extra) {
+// BuildExtras returns the join arguments for secrets, trust and quarantine.
+func BuildExtras(secrets []string, trust, anyName, quarantine bool) (extras []program.Extra) {
 	for _, name := range secrets {
 		extras = append(extras, program.Extra{Kind: program.SecretPrefix, Name: name})
 	}
@@ -62,7 +63,7 @@ func (c *comparison) checkTrust() {
 	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.TrustAnyName })
 	if i >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.HasDNSConstraints) {
 		h := c.fleet.Hosts[i]
-		c.add(h.lineOf("trust"), `limit the root to your domain with "omen ca replace --domain DOMAIN", or accept the risk with trust = "any name"`,
+		c.Add(h.LineOf("trust"), `limit the root to your domain with "omen ca replace --domain DOMAIN", or accept the risk with trust = "any name"`,
 			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
 	}
 }
@@ -71,12 +72,12 @@ func (c *comparison) checkTrust() {
 // candidates are the settings that the host reports but the file does not list. It warns about each
 // candidate that it leaves in place, unless planGrants has already warned about it.
 func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args []string) {
-	for _, e := range lists.Subtract(reportedExtras(r), h.extras()...) {
+	for _, e := range lists.Subtract(reportedExtras(r), h.Extras()...) {
 		switch {
 		case r.Document == "": // the host is configured manually in agent.toml
 		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
-		case e.Kind == program.KeylimeSettingPrefix && h.keylimeSettings[e.Name] != "": // the new value replaces the old one
-		case e.Kind == program.PushAgent && !h.forbidsPushAgent(): // keep a push agent, which may have been added manually
+		case e.Kind == program.KeylimeSettingPrefix && h.KeylimeSettings[e.Name] != "": // the new value replaces the old one
+		case e.Kind == program.PushAgent && !h.ForbidsPushAgent(): // keep a push agent, which may have been added manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Negated = true
 			args = append(args, e.String())
@@ -96,7 +97,7 @@ func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args [
 // describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
 // warnings about the limits of that trust.
 func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
-	if !d.RunsJoin && !d.New || !slices.ContainsFunc(lists.Subtract(h.extras(), reportedExtras(r)...), isTrust) {
+	if !d.RunsJoin && !d.New || !slices.ContainsFunc(lists.Subtract(h.Extras(), reportedExtras(r)...), isTrust) {
 		return
 	}
 	warning := ""
@@ -113,7 +114,7 @@ func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
 // compareExtras records a drift for each extra join argument that the host lacks or must drop.
 // Fixing such a drift requires a new join.
 func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
-	if missing := lists.Subtract(dc.host.extras(), reportedExtras(r)...); len(missing) > 0 {
+	if missing := lists.Subtract(dc.host.Extras(), reportedExtras(r)...); len(missing) > 0 {
 		dc.addJoinDrift(true, "the host is not configured with %s", strings.Join(program.FormatExtras(missing), ", "))
 	}
 	for _, arg := range negated {

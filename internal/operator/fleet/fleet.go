@@ -63,7 +63,7 @@ type Host struct {
 	// Settings holds the keys for the host's agent.toml, and the custom profiles that it uses.
 	Settings settings.Set
 
-	keylimeSettings map[string]string // Keylime settings for the join command
+	KeylimeSettings map[string]string // Keylime settings for the join command
 	values          map[string]value  // raw TOML values by key, used for line numbers in errors
 }
 
@@ -135,7 +135,7 @@ func (f *Fleet) Find(name string) *Host {
 // JoinArgs returns the arguments of the host's join command: its program names, followed by extras
 // such as trust and secret:NAME.
 func (h *Host) JoinArgs() []string {
-	return append(h.ProgramNames(), program.FormatExtras(h.extras())...)
+	return append(h.ProgramNames(), program.FormatExtras(h.Extras())...)
 }
 
 // ProgramNames returns the names of the host's programs.
@@ -147,11 +147,14 @@ func (h *Host) ProgramNames() []string {
 	return names
 }
 
-// lineOf returns the line number of the given key in the host's table. If the key is not set there,
+// LineOf returns the line number of the given key in the host's table. If the key is not set there,
 // it returns the line of the table itself.
-func (h *Host) lineOf(key string) int {
+func (h *Host) LineOf(key string) int {
 	if v, ok := h.values[key]; ok {
 		return v.line()
 	}
 	return h.values[""].line()
 }
+
+// ServerLine returns the line number of the "server" key.
+func (f *Fleet) ServerLine() int { return f.serverValue.line() }

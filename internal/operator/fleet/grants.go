@@ -31,7 +31,7 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 func (c *comparison) currentGrants(d *HostDiff) []program.Extra {
 	policy, _ := openbao.ParseRules(c.basePolicy(d)) // an invalid policy has no managed rules
 	host := cmp.Or(d.PreviousName, d.Host)
-	return lists.Filter(buildExtras(SecretsInPolicy(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
+	return lists.Filter(BuildExtras(SecretsInPolicy(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
 }
 
 // SecretsInPolicy returns the sorted names of the secrets below kv/data/hosts/HOST for which policy
@@ -50,7 +50,7 @@ func SecretsInPolicy(policy openbao.Rules, host string) (names []string) {
 // file does not list, unless shouldRemove returns true for them.
 func (c *comparison) planGrants(d *HostDiff, h *Host) {
 	d.oldGrants = c.currentGrants(d)
-	d.newGrants = buildExtras(h.Secrets, false, false, h.Quarantine == On)
+	d.newGrants = BuildExtras(h.Secrets, false, false, h.Quarantine == On)
 	for _, e := range lists.Subtract(d.newGrants, d.oldGrants...) {
 		d.addDetail("grant permission to %s", describeGrant(e))
 	}

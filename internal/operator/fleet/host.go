@@ -19,7 +19,7 @@ import (
 // Limits and default for the lifetime of a certificate. The limits match those of omen-agent.
 const (
 	minTTL     = 5 * time.Minute
-	maxTTL     = 90 * 24 * time.Hour
+	MaxTTL     = 90 * 24 * time.Hour
 	defaultTTL = 24 * time.Hour
 )
 
@@ -34,11 +34,11 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 		h.Name, _, _ = strings.Cut(name, ".")
 	}
 	if attest.CheckHostName(h.Name) != nil {
-		p.add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3. List DNS names under the host's profiles", "%q is not a host name", name)
+		p.Add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3. List DNS names under the host's profiles", "%q is not a host name", name)
 	}
 	table, ok := v.asTable()
 	if !ok {
-		p.add(v.line(), "write [host."+name+"], with the host's profiles below it", "host %q is not a table", name)
+		p.Add(v.line(), "write [host."+name+"], with the host's profiles below it", "host %q is not a table", name)
 	}
 	maps.Copy(h.values, table)
 	p.applySettings(h, defaults, keyNames(commonKeys)...)
@@ -55,7 +55,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	p.collectSettings(h, merged, own)
 	p.checkKeylimeAgent(h, table)
 	if h.Quarantine == On && !slices.Contains(h.ProgramNames(), "tenant") {
-		p.add(h.lineOf("quarantine"), "move it to the host that has tenant = […]", "quarantine needs Keylime's tenant certificate to poll the verifier")
+		p.Add(h.LineOf("quarantine"), "move it to the host that has tenant = […]", "quarantine needs Keylime's tenant certificate to poll the verifier")
 	}
 	return h
 }
@@ -65,7 +65,7 @@ func (p *parser) applySettings(h *Host, table map[string]value, keys ...string) 
 	for _, key := range keys {
 		if v, ok := table[key]; ok {
 			if valid, message, hint := p.applySetting(h, key, v); !valid {
-				p.add(v.line(), hint, "%s", message)
+				p.Add(v.line(), hint, "%s", message)
 			}
 		}
 	}
@@ -160,7 +160,7 @@ func ParseDuration(text string) time.Duration {
 
 // ValidTTL reports whether ttl is a valid certificate lifetime: a whole number of seconds between 5
 // minutes and 90 days.
-func ValidTTL(ttl time.Duration) bool { return ttl >= minTTL && ttl <= maxTTL && ttl%time.Second == 0 }
+func ValidTTL(ttl time.Duration) bool { return ttl >= minTTL && ttl <= MaxTTL && ttl%time.Second == 0 }
 
 // ParseTPM parses a TPM ID. It returns "" if text is invalid. Like the auth method, it accepts the
 // hash without the "sha256-" prefix, because other tools print it that way.
@@ -213,15 +213,15 @@ func (p *parser) parsePrograms(h *Host, l *layer) {
 		names := p.parseNames(l.names, name, h.Name)
 		h.Programs = append(h.Programs, Program{profile, names, l.ttls[name]})
 		if len(names) > 0 && !slices.ContainsFunc(names, canBeCommonName) {
-			p.add(v.line(), "add a DNS name of at most 64 characters", "%s: none of the names can be the common name of a certificate", name)
+			p.Add(v.line(), "add a DNS name of at most 64 characters", "%s: none of the names can be the common name of a certificate", name)
 		}
 	}
 	if certs := h.Certificates(); len(certs) > attest.MaxKeys {
-		p.add(h.lineOf(""), "a host can have at most 16", "the profiles of %s need too many certificates (%d)", h.Name, len(certs))
+		p.Add(h.LineOf(""), "a host can have at most 16", "the profiles of %s need too many certificates (%d)", h.Name, len(certs))
 	}
 	for _, c := range h.Certificates() {
 		if len(c.Names) > maxNames {
-			p.add(h.lineOf(c.Program), "a certificate has at most 100", "%s has too many names and addresses (%d)", c.Program, len(c.Names))
+			p.Add(h.LineOf(c.Program), "a certificate has at most 100", "%s has too many names and addresses (%d)", c.Program, len(c.Names))
 		}
 	}
 }

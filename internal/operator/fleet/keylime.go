@@ -12,9 +12,9 @@ import (
 	"funlab.casa/omen/internal/util/lists"
 )
 
-// defaultAttestationLimit is the limit of require_attestation = true. It covers the hour for which a
+// DefaultAttestationLimit is the limit of require_attestation = true. It covers the hour for which a
 // TPM's clock can be unsafe after a power cut.
-const defaultAttestationLimit = 2 * time.Hour
+const DefaultAttestationLimit = 2 * time.Hour
 
 // Runs reports whether the file lists the given program, such as "verifier", for the host.
 func (h *Host) Runs(programName string) bool {
@@ -40,7 +40,7 @@ func (h *Host) KeylimeAddress(programName string) string {
 // the tenant hosts, it prefers one with quarantine = true, and then one that also runs the
 // verifier.
 func (f *Fleet) Controller() *Host {
-	tenants := f.hostsRunning("tenant")
+	tenants := f.HostsRunning("tenant")
 	if len(tenants) == 0 {
 		return nil
 	}
@@ -53,13 +53,13 @@ func (f *Fleet) Controller() *Host {
 	return tenants[0]
 }
 
-// hostsRunning returns the hosts that list the given program, sorted by name.
-func (f *Fleet) hostsRunning(programName string) []*Host {
+// HostsRunning returns the hosts that list the given program, sorted by name.
+func (f *Fleet) HostsRunning(programName string) []*Host {
 	return lists.Filter(f.Hosts, func(h *Host) bool { return h.Runs(programName) })
 }
 
-// attestedHosts returns the hosts for which the "attest" key is enabled, sorted by name.
-func (f *Fleet) attestedHosts() []*Host {
+// AttestedHosts returns the hosts for which the "attest" key is enabled, sorted by name.
+func (f *Fleet) AttestedHosts() []*Host {
 	return lists.Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
@@ -78,8 +78,8 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 			`use true, false or the name of a runtime policy, such as "base" (up to 80 letters, digits, dots, hyphens and underscores)`
 	case "require_attestation":
 		h.RequireAttestation = v.asSwitch()
-		h.AttestationLimit = defaultAttestationLimit
-		if limit := ParseDuration(text); isString && limit > 0 && limit <= maxTTL && limit%time.Second == 0 {
+		h.AttestationLimit = DefaultAttestationLimit
+		if limit := ParseDuration(text); isString && limit > 0 && limit <= MaxTTL && limit%time.Second == 0 {
 			h.RequireAttestation = On
 			h.AttestationLimit = limit
 		}
@@ -101,30 +101,30 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 	hasPullAgent := h.Runs("agent")
 	if h.PushAgent && hasPullAgent {
-		p.add(h.lineOf("push_agent"), "keep agent for pull mode, or push_agent for push mode", "%s has both agent and push_agent", h.Name)
+		p.Add(h.LineOf("push_agent"), "keep agent for pull mode, or push_agent for push mode", "%s has both agent and push_agent", h.Name)
 	}
 	for _, client := range []string{"verifier", "tenant"} {
 		if h.PushAgent && h.Runs(client) {
-			p.add(h.lineOf("push_agent"), "run the push agent and the "+client+" on different hosts",
+			p.Add(h.LineOf("push_agent"), "run the push agent and the "+client+" on different hosts",
 				"push_agent cannot be combined with %s, because Keylime treats the holder of a client certificate as an administrator", client)
 		}
 	}
 	if !hasPullAgent && !h.PushAgent {
 		if _, ok := table["attest"]; ok && h.Attest == On {
-			p.add(h.lineOf("attest"), `add agent = ["NAME"] for pull mode, or push_agent = true for push mode`, "%s has attest but no Keylime agent", h.Name)
+			p.Add(h.LineOf("attest"), `add agent = ["NAME"] for pull mode, or push_agent = true for push mode`, "%s has attest but no Keylime agent", h.Name)
 		}
 		h.Attest = Unset
 		h.Policy = ""
 	}
 	if h.RequireAttestation == On && h.Attest != On {
 		if _, ok := table["require_attestation"]; ok {
-			p.add(h.lineOf("require_attestation"), "set attest for the host, or remove require_attestation", "%s has require_attestation but not attest", h.Name)
+			p.Add(h.LineOf("require_attestation"), "set attest for the host, or remove require_attestation", "%s has require_attestation but not attest", h.Name)
 		}
 		h.RequireAttestation = Unset
 	}
 	if !hasPullAgent {
 		if _, ok := table["agent_version"]; ok {
-			p.add(h.lineOf("agent_version"), "remove it, because only a pull agent needs it", "%s has agent_version but no agent", h.Name)
+			p.Add(h.LineOf("agent_version"), "remove it, because only a pull agent needs it", "%s has agent_version but no agent", h.Name)
 		}
 		h.AgentVersion = ""
 	}
@@ -133,17 +133,17 @@ func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 // checkAttestation validates the fleet-wide requirements of the "attest" key, such as having
 // exactly one verifier and one registrar.
 func (p *parser) checkAttestation() {
-	attested := p.fleet.attestedHosts()
+	attested := p.fleet.AttestedHosts()
 	if len(attested) == 0 {
 		return
 	}
-	line := attested[0].lineOf("attest")
+	line := attested[0].LineOf("attest")
 	for _, programName := range []string{"verifier", "registrar", "tenant"} {
-		switch hosts := p.fleet.hostsRunning(programName); {
+		switch hosts := p.fleet.HostsRunning(programName); {
 		case len(hosts) == 0:
-			p.add(line, "add "+programName+` = ["NAME"] to the host that runs Keylime's `+programName, "attest needs a host with %s", programName)
+			p.Add(line, "add "+programName+` = ["NAME"] to the host that runs Keylime's `+programName, "attest needs a host with %s", programName)
 		case len(hosts) > 1 && programName != "tenant":
-			p.add(hosts[1].lineOf(programName), "use one fleet file for each Keylime deployment", "attest needs exactly one %s, but it is listed for %s", programName, hostNames(hosts))
+			p.Add(hosts[1].LineOf(programName), "use one fleet file for each Keylime deployment", "attest needs exactly one %s, but it is listed for %s", programName, hostNames(hosts))
 		}
 	}
 	p.checkSingleMode(attested)
@@ -160,7 +160,7 @@ func (p *parser) checkSingleMode(attested []*Host) {
 			pull, push, key = first, h, "push_agent"
 		}
 		if pull.Runs("agent") && push.PushAgent {
-			p.add(h.lineOf(key), "use agent on all hosts, or push_agent on all hosts",
+			p.Add(h.LineOf(key), "use agent on all hosts, or push_agent on all hosts",
 				"%s has a pull agent and %s a push agent, but a verifier runs in one mode", pull.Name, push.Name)
 			return
 		}
@@ -177,7 +177,7 @@ func (p *parser) checkAgentAddresses(attested []*Host) {
 		}
 		address := h.KeylimeAddress("agent")
 		if ownerName, taken := owners[address]; taken {
-			p.add(h.lineOf("address"), "give each host its own address", "the verifier would reach both %s and %s at %s", ownerName, h.Name, address)
+			p.Add(h.LineOf("address"), "give each host its own address", "the verifier would reach both %s and %s at %s", ownerName, h.Name, address)
 		}
 		owners[address] = h.Name
 	}

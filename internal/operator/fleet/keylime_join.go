@@ -13,20 +13,20 @@ const settingsRemovedNote = "Keylime will return to the addresses and the mode i
 // already be validated.
 func (f *Fleet) assignKeylimeSettings() {
 	for _, h := range f.Hosts {
-		h.keylimeSettings = map[string]string{program.KeyAgentVersion: h.AgentVersion}
+		h.KeylimeSettings = map[string]string{program.KeyAgentVersion: h.AgentVersion}
 	}
-	attested := f.attestedHosts()
+	attested := f.AttestedHosts()
 	if len(attested) == 0 {
 		return
 	}
-	registrar := f.hostsRunning("registrar")[0].KeylimeAddress("registrar")
-	verifier := f.hostsRunning("verifier")[0].KeylimeAddress("verifier")
+	registrar := f.HostsRunning("registrar")[0].KeylimeAddress("registrar")
+	verifier := f.HostsRunning("verifier")[0].KeylimeAddress("verifier")
 	mode := program.ModePull
 	if attested[0].PushAgent {
 		mode = program.ModePush
 	}
 	for _, h := range f.Hosts {
-		settings := h.keylimeSettings
+		settings := h.KeylimeSettings
 		if h.Attest == On || h.Runs("registrar") || h.Runs("tenant") {
 			settings[program.KeyRegistrar] = registrar
 		}
@@ -42,17 +42,17 @@ func (f *Fleet) assignKeylimeSettings() {
 	}
 }
 
-// keylimeExtras returns the join arguments for a push agent and for the given Keylime settings.
-func keylimeExtras(push bool, settings map[string]string) (extras []program.Extra) {
+// KeylimeExtras returns the join arguments for a push agent and for the given Keylime settings.
+func KeylimeExtras(push bool, settings map[string]string) (extras []program.Extra) {
 	if push {
 		extras = append(extras, program.Extra{Kind: program.PushAgent})
 	}
 	return append(extras, program.KeylimeExtras(settings)...)
 }
 
-// forbidsPushAgent reports whether the file explicitly rules out a push agent on the host, by setting
+// ForbidsPushAgent reports whether the file explicitly rules out a push agent on the host, by setting
 // push_agent = false or by listing a pull agent.
-func (h *Host) forbidsPushAgent() bool {
+func (h *Host) ForbidsPushAgent() bool {
 	_, isSet := h.values["push_agent"]
 	return !h.PushAgent && (isSet || h.Runs("agent"))
 }

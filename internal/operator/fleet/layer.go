@@ -69,10 +69,10 @@ func (p *parser) parseLayer(table map[string]value, isHost bool) *layer {
 		case isTable:
 			l.longForms[name] = v
 			p.parseLongForm(l, name, subtable)
-		case isHost || p.isKnownProfile(name) || looksLikeNames(v) && misplacedKeyHint(name) == "":
+		case isHost || p.isKnownProfile(name) || looksLikeNames(v) && MisplacedKeyHint(name) == "":
 			l.names[name] = v
 		default:
-			p.add(v.line(), cmp.Or(misplacedKeyHint(name), suggestKey(name, plainKeys)), "unknown key %q", name)
+			p.Add(v.line(), cmp.Or(MisplacedKeyHint(name), suggestKey(name, plainKeys)), "unknown key %q", name)
 		}
 	}
 	return l
@@ -106,7 +106,7 @@ func (p *parser) checkProfileName(name string, v value) bool {
 	default:
 		return true
 	}
-	p.add(v.line(), cmp.Or(misplacedKeyHint(name), hint), "unknown key %q", name)
+	p.Add(v.line(), cmp.Or(MisplacedKeyHint(name), hint), "unknown key %q", name)
 	return false
 }
 
@@ -122,7 +122,7 @@ func (p *parser) parseLongForm(l *layer, name string, table map[string]value) {
 			p.applySettings(&h, table, key)
 			l.ttls[name] = h.TTL
 		case isTable && key != "files" && key != "service":
-			p.add(v.line(), quoteHostHint, "%s has no table %q", name, key)
+			p.Add(v.line(), quoteHostHint, "%s has no table %q", name, key)
 		case key == "key" || key == "loads_tss2": // Keylime's verifier has two keys, but one service
 			for _, c := range profile.Certificates {
 				p.collectKeys(l.settings, v, settings.Certificate, c.Profile, key)
@@ -145,9 +145,9 @@ func (p *parser) collectKeys(found map[settings.Key]value, v value, path ...stri
 	}
 	switch k, err := settings.NewKey(path...); {
 	case err != nil:
-		p.add(v.line(), `to list the keys, run "man agent.toml"`, "%v", err)
+		p.Add(v.line(), `to list the keys, run "man agent.toml"`, "%v", err)
 	case v.encode() == "":
-		p.add(v.line(), "use single brackets", "%s is a list of tables", k)
+		p.Add(v.line(), "use single brackets", "%s is a list of tables", k)
 	default:
 		found[k] = v
 	}

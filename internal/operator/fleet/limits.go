@@ -22,10 +22,10 @@ const (
 func (p *parser) checkLimits(text string) {
 	depth := 0
 	for i, line := range strings.Split(blankMultilineStrings(text), "\n") {
-		if len(line) >= maxLineLength && len(p.errorList) == 0 {
-			p.add(i+1, "split the line", "line is longer than %d bytes", maxLineLength)
+		if len(line) >= maxLineLength && len(p.ErrorList) == 0 {
+			p.Add(i+1, "split the line", "line is longer than %d bytes", maxLineLength)
 		}
-		for dots := 0; len(p.errorList) == 0; {
+		for dots := 0; len(p.ErrorList) == 0; {
 			match := tokenPattern.FindStringIndex(line)
 			if match == nil {
 				break
@@ -38,15 +38,15 @@ func (p *parser) checkLimits(text string) {
 			case ".":
 				dots++
 			case `"`, `'`, `"""`, `'''`:
-				p.add(i+1, "close the string. A string with several lines needs triple quotes", "missing closing quote")
+				p.Add(i+1, "close the string. A string with several lines needs triple quotes", "missing closing quote")
 			default:
 				if len(token) > maxTokenLength && token[0] != '#' {
-					p.add(i+1, "", "key or value is longer than %d bytes", maxTokenLength)
+					p.Add(i+1, "", "key or value is longer than %d bytes", maxTokenLength)
 				}
 			}
 			line = line[match[1]:]
 			if depth > maxDepth || dots > maxDepth {
-				p.add(i+1, "write [host.NAME], with the host's profiles below it", "more than %d nested tables or lists", maxDepth)
+				p.Add(i+1, "write [host.NAME], with the host's profiles below it", "more than %d nested tables or lists", maxDepth)
 			}
 		}
 	}

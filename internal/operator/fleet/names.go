@@ -31,7 +31,7 @@ func (p *parser) parseNames(table map[string]value, key, host string) []string {
 	}
 	entries, ok := v.asStrings()
 	if !ok || len(entries) == 0 {
-		p.add(v.line(), cmp.Or(misplacedKeyHint(key), `use a list such as ["web3.example.test"]`), "%s is not a list of names", key)
+		p.Add(v.line(), cmp.Or(MisplacedKeyHint(key), `use a list such as ["web3.example.test"]`), "%s is not a list of names", key)
 	}
 	var names []string
 	for _, text := range entries {
@@ -40,7 +40,7 @@ func (p *parser) parseNames(table map[string]value, key, host string) []string {
 			problem = "is listed twice"
 		}
 		if problem != "" {
-			p.add(v.line(), cmp.Or(misplacedKeyHint(key), "list DNS names and IP addresses, each only once. Only a whole first label can be *"), "%s: %q %s", key, text, problem)
+			p.Add(v.line(), cmp.Or(MisplacedKeyHint(key), "list DNS names and IP addresses, each only once. Only a whole first label can be *"), "%s: %q %s", key, text, problem)
 		}
 		names = append(names, name)
 	}

@@ -16,8 +16,7 @@ import (
 type Namespace struct {
 	Name string // "" for the root namespace
 	File string
-
-	line int
+	Line int
 }
 
 var namespaceKeyPattern = regexp.MustCompile(`(?m)^[\s\x{a0}]*["']?namespace["']?[\s\x{a0}]*=`)
@@ -32,7 +31,7 @@ func ParseNamespace(file string, text []byte) (*Namespace, error) {
 	if p.fleet.Namespace != nil {
 		return p.fleet.Namespace, nil
 	}
-	return nil, p.err(file)
+	return nil, p.Err(file)
 }
 
 func (p *parser) parseNamespace(table map[string]value) *Namespace {
@@ -43,10 +42,10 @@ func (p *parser) parseNamespace(table map[string]value) *Namespace {
 	name, ok := v.asString()
 	name = joindoc.CanonicalNamespace(name)
 	if !ok || name != "" && slices.ContainsFunc(strings.Split(name, "/"), isInvalidNamespaceSegment) {
-		p.add(v.line(), `use a name such as "staging" or "team/staging", or "" for the root namespace`, "namespace is not the name of a namespace")
+		p.Add(v.line(), `use a name such as "staging" or "team/staging", or "" for the root namespace`, "namespace is not the name of a namespace")
 		return nil
 	}
-	return &Namespace{Name: name, File: p.fleet.File, line: v.line()}
+	return &Namespace{Name: name, File: p.fleet.File, Line: v.line()}
 }
 
 func isInvalidNamespaceSegment(name string) bool {
@@ -55,19 +54,19 @@ func isInvalidNamespaceSegment(name string) bool {
 
 // CheckVariable returns an *[Error] if the value of BAO_NAMESPACE names a different namespace.
 func (n *Namespace) CheckVariable(variable string) error {
-	var problems errorList
+	var problems ErrorList
 	if variable != "" && !joindoc.SameNamespace(variable, n.Name) {
-		problems.add(n.line, "to work on this fleet, unset BAO_NAMESPACE. To work on the other fleet, run omen in the directory of its fleet file",
+		problems.Add(n.Line, "to work on this fleet, unset BAO_NAMESPACE. To work on the other fleet, run omen in the directory of its fleet file",
 			"namespace %q does not match BAO_NAMESPACE, which is %q", n.Name, variable)
 	}
-	return problems.err(n.File)
+	return problems.Err(n.File)
 }
 
 // checkNamespace verifies that the file's namespace is the one that this OpenBao publishes for hosts.
 func (c *comparison) checkNamespace() {
 	c.diff.Namespace = c.observed.Namespace
 	if n := c.fleet.Namespace; n != nil && !joindoc.SameNamespace(n.Name, c.observed.Namespace) {
-		c.add(n.line, "correct namespace in the fleet file, or point BAO_ADDR at that fleet's server",
+		c.Add(n.Line, "correct namespace in the fleet file, or point BAO_ADDR at that fleet's server",
 			"namespace %q does not match the fleet at BAO_ADDR, whose hosts use %s", n.Name, joindoc.DescribeNamespace(c.observed.Namespace))
 	}
 }

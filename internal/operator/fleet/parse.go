@@ -23,12 +23,12 @@ const MaxSize = 4 << 20
 // Every error is an *[Error].
 func Parse(file string, text []byte) (*Fleet, error) {
 	p := parseText(file, text)
-	if len(p.errorList) == 0 {
+	if len(p.ErrorList) == 0 {
 		p.checkUniqueness()
 		p.checkWildcards()
 		p.checkAttestation()
 	}
-	if err := p.err(file); err != nil {
+	if err := p.Err(file); err != nil {
 		return nil, err
 	}
 	p.fleet.assignKeylimeSettings()
@@ -39,13 +39,13 @@ func Parse(file string, text []byte) (*Fleet, error) {
 func parseText(file string, text []byte) *parser {
 	p := &parser{fleet: &Fleet{File: file}}
 	if len(text) > MaxSize {
-		p.add(0, "split the fleet into several files", "the file is longer than %d bytes", MaxSize)
+		p.Add(0, "split the fleet into several files", "the file is longer than %d bytes", MaxSize)
 	} else {
 		// Text that was copied from a web page often contains no-break spaces.
 		text = bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
 		p.checkLimits(string(text))
 	}
-	if len(p.errorList) == 0 {
+	if len(p.ErrorList) == 0 {
 		p.decode(string(text))
 	}
 	return p
@@ -57,9 +57,9 @@ func (p *parser) decode(text string) {
 	parseErr, isParseErr := errors.AsType[toml.ParseError](err)
 	switch {
 	case isParseErr:
-		p.add(parseErr.Position.Line, "correct the TOML syntax on this line", "%s", strings.TrimSuffix(parseErr.Message, "."))
+		p.Add(parseErr.Position.Line, "correct the TOML syntax on this line", "%s", strings.TrimSuffix(parseErr.Message, "."))
 	case err != nil:
-		p.add(0, "the file must be valid TOML", "%v", err)
+		p.Add(0, "the file must be valid TOML", "%v", err)
 	default:
 		p.parseDocument(wrapValues(&meta, top))
 	}
@@ -67,7 +67,7 @@ func (p *parser) decode(text string) {
 
 // parser builds a Fleet from TOML values and collects validation errors.
 type parser struct {
-	errorList
+	ErrorList
 	fleet  *Fleet
 	groups map[string]value
 
@@ -112,7 +112,7 @@ func (p *parser) parseCommonTable(table map[string]value) *layer {
 func (p *parser) rejectUnknownKeys(table map[string]value, keys []keySpec) {
 	for name, v := range table {
 		if !slices.ContainsFunc(keys, func(k keySpec) bool { return k.name == name }) {
-			p.add(v.line(), suggestKey(name, keyNames(keys)), "unknown key %q", name)
+			p.Add(v.line(), suggestKey(name, keyNames(keys)), "unknown key %q", name)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func (p *parser) subtable(parent map[string]value, name string) map[string]value
 	}
 	table, ok := v.asTable()
 	if !ok {
-		p.add(v.line(), "write it as a table, ["+name+"]", "%s is not a table", name)
+		p.Add(v.line(), "write it as a table, ["+name+"]", "%s is not a table", name)
 	}
 	return table
 }
@@ -133,17 +133,17 @@ func (p *parser) subtable(parent map[string]value, name string) map[string]value
 func (p *parser) parseServers(table map[string]value) []string {
 	v, found := table["server"]
 	if !found {
-		p.add(1, "add server = \"https://…\", the address at which hosts reach OpenBao", "server is missing")
+		p.Add(1, "add server = \"https://…\", the address at which hosts reach OpenBao", "server is missing")
 		return nil
 	}
 	addresses, ok := v.asStrings()
 	if !ok || len(addresses) == 0 {
-		p.add(v.line(), "use \"https://host:port\", or a list of them", "server is not an address")
+		p.Add(v.line(), "use \"https://host:port\", or a list of them", "server is not an address")
 	}
 	for i, address := range addresses {
 		normalized, err := NormalizeServerAddress(address)
 		if err != nil {
-			p.add(v.line(), "use https://host:port", "server %q: %v", address, err)
+			p.Add(v.line(), "use https://host:port", "server %q: %v", address, err)
 		}
 		addresses[i] = normalized
 	}

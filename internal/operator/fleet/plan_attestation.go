@@ -22,7 +22,7 @@ func (h *Host) UsesKeylime() bool { return h.Runs("agent") || h.PushAgent || h.R
 // if h is not the controller. If the fleet has several verifiers, no host can see all agents, so no
 // host gets the rule.
 func (c *comparison) controllerRule(h *Host) string {
-	if !h.Runs("tenant") || h != c.fleet.Controller() || len(c.fleet.hostsRunning("verifier")) > 1 {
+	if !h.Runs("tenant") || h != c.fleet.Controller() || len(c.fleet.HostsRunning("verifier")) > 1 {
 		return ""
 	}
 	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
@@ -31,9 +31,9 @@ func (c *comparison) controllerRule(h *Host) string {
 // checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings. It
 // also rejects a new "attest" key if the verifier is known to be too old.
 func (c *comparison) checkKeylimeSupport() {
-	attested := c.fleet.attestedHosts()
+	attested := c.fleet.AttestedHosts()
 	if len(attested) > 0 && c.observed.KeylimeUnsupported {
-		c.add(attested[0].lineOf("attest"), `install the plugin's new package on every node, then run "omen init"`, "attest needs a newer plugin")
+		c.Add(attested[0].LineOf("attest"), `install the plugin's new package on every node, then run "omen init"`, "attest needs a newer plugin")
 	}
 	poll := c.observed.Keylime.Poll
 	if poll == nil || poll.Stale || poll.APIVersion == "" {
@@ -42,7 +42,7 @@ func (c *comparison) checkKeylimeSupport() {
 	for _, h := range attested {
 		isNew := c.observed.Keylime.Record(h.Name).Settings == nil && c.observed.Keylime.Record(h.PreviousName).Settings == nil
 		if err := keylimestate.CheckVerifierAPI(poll.APIVersion, h.PushAgent); err != nil && isNew {
-			c.add(h.lineOf("attest"), oldVerifierHint, "%v", err)
+			c.Add(h.LineOf("attest"), OldVerifierHint, "%v", err)
 			return
 		}
 	}
@@ -60,7 +60,7 @@ func (c *comparison) planAttestation(d *HostDiff, h *Host, record openbao.Host) 
 	case h.Attest == On && h.PushAgent && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
 		// A push agent needs a runtime policy. The file may omit it only for an agent that was
 		// added to the verifier manually, which may already have one.
-		c.add(h.lineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s needs a policy, because a verifier in push mode requests no quote from a Keylime agent without one", h.Name)
+		c.Add(h.LineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s needs a policy, because a verifier in push mode requests no quote from a Keylime agent without one", h.Name)
 	case h.Attest == On && d.New && h.TPM == "" && d.SSH == "":
 		c.warnf(`%s cannot be added to Keylime yet. Run "omen apply" again after it has joined`, h.Name)
 	case h.Attest == On:
@@ -117,7 +117,7 @@ func (c *comparison) mayQuarantineOthers(h *Host) bool {
 // the fleet now has several verifiers.
 func (c *comparison) stopsPolling(h *Host) bool {
 	poll := c.observed.Keylime.Poll
-	return poll != nil && poll.By == h.Name && len(c.fleet.hostsRunning("verifier")) > 1
+	return poll != nil && poll.By == h.Name && len(c.fleet.HostsRunning("verifier")) > 1
 }
 
 // planEndOfPolling deletes the record of the last poll, which would otherwise look like an outage.
@@ -141,7 +141,7 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
 	switch {
 	case previous == nil:
-		d.addDetail("attest with Keylime%s", policySuffix(h.Policy))
+		d.addDetail("attest with Keylime%s", PolicySuffix(h.Policy))
 		if slices.ContainsFunc(c.candidateAgents(h, stored), func(a keylimestate.Agent) bool { return a.Added }) {
 			d.addDetail("keep the policies that the Keylime agent was added with")
 		}
@@ -150,18 +150,18 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 		// unneeded reset would excuse any violation in the meantime.
 		desired.Reset = stored.ProvenViolation() != nil || status.State == keylimestate.Failing || status.State == keylimestate.Pending || isNamed && needsReset(stored)
 		desired.ReplacePolicy = true
-		d.addDetail("attest with Keylime%s from now on", policySuffix(h.Policy))
+		d.addDetail("attest with Keylime%s from now on", PolicySuffix(h.Policy))
 	case isNamed && needsReset(stored):
 		desired.Reset = true
 		desired.ReplacePolicy = true
-		d.addDetail("add the Keylime agent to the verifier again%s", policySuffix(h.Policy))
+		d.addDetail("add the Keylime agent to the verifier again%s", PolicySuffix(h.Policy))
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
 		desired.Reset = previous.Reset
 		d.addDetail("change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
 	case hasRepairableDrift(stored):
 		desired.ReplacePolicy = stored.Binding.ManualPolicies.Runtime == ""
-		d.addDetail("restore the Keylime agent's settings in the verifier%s", policySuffix(h.Policy))
+		d.addDetail("restore the Keylime agent's settings in the verifier%s", PolicySuffix(h.Policy))
 	default:
 		return
 	}
@@ -173,7 +173,8 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *Host, stored keylimesta
 	})}
 }
 
-func policySuffix(policy string) string {
+// PolicySuffix names a runtime policy in parentheses, for the end of a sentence.
+func PolicySuffix(policy string) string {
 	if policy == "" {
 		return " (no runtime policy, unless it was given one by hand)"
 	}
@@ -188,7 +189,7 @@ func needsReset(stored keylimestate.Record) bool {
 		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
 		keylimestate.Pending, keylimestate.Unknown,
 	}
-	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || stillUsesManualPolicy(stored) ||
+	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || StillUsesManualPolicy(stored) ||
 		status.Push && status.IMA == keylimestate.IMANoPrograms || stored.ProvenViolation() != nil
 }
 

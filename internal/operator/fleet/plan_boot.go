@@ -148,7 +148,7 @@ func (c *comparison) newBootPlan(d *HostDiff, h *Host, record openbao.Host) *Boo
 		record.PCRDigests = nil
 	}
 	if h.Boot == BootSigned && !d.New && record.HasBootSigners == nil {
-		c.add(h.lineOf("boot"), `install the plugin's new package on every node, then run "omen init"`, `boot = "signed" needs a newer plugin`)
+		c.Add(h.LineOf("boot"), `install the plugin's new package on every node, then run "omen init"`, `boot = "signed" needs a newer plugin`)
 	}
 	p := PlanBoot(c.observed.hostPath(h.Name), h, record, lastBoot)
 	if h.Boot == BootEnforce && p.NeedsLogin && record.HasLoggedIn() && record.Boot == "" {

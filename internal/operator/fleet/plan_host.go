@@ -157,9 +157,9 @@ func (c *comparison) releaseNames(d *HostDiff, cert program.Certificate, role *p
 		})
 	})
 	if len(remaining) < len(role.Names()) {
-		d.NameReleases = append(d.NameReleases, openbao.Patch(role.Path(), nameFields(remaining)))
+		d.NameReleases = append(d.NameReleases, openbao.Patch(role.Path(), NameFields(remaining)))
 		d.Withdrawn = append(d.Withdrawn, describeLostNames(role, lists.Subtract(role.Names(), remaining...))...)
-		maps.Copy(fields, nameFields(remaining))
+		maps.Copy(fields, NameFields(remaining))
 	}
 	return remaining, fields
 }

@@ -25,8 +25,8 @@ func UnattestedPolicy(f openbao.Fleet, accessor string) string {
 		pkiRoleRules(f.PKI.Path+"/roles/"+host+"."+keylimeAgentName) + formatRule(report.Path(f.AuthPath, host), "update")
 }
 
-// exemptionFromRequirement returns why require_attestation does not apply to the host, or "".
-func (h *Host) exemptionFromRequirement() string {
+// ExemptionFromRequirement returns why require_attestation does not apply to the host, or "".
+func (h *Host) ExemptionFromRequirement() string {
 	switch {
 	case h.Runs("verifier") || h.Runs("registrar"):
 		return "all attestation depends on its Keylime servers"
@@ -41,7 +41,7 @@ func (h *Host) exemptionFromRequirement() string {
 func (c *comparison) planRequirement(d *HostDiff, h *Host, record openbao.Host) {
 	name := cmp.Or(d.PreviousName, h.Name)
 	stored := c.observed.Keylime.Requirement(name)
-	exemption := h.exemptionFromRequirement()
+	exemption := h.ExemptionFromRequirement()
 	if h.RequireAttestation == On && exemption != "" {
 		c.warnf("%s is exempt from require_attestation, because %s", h.Name, exemption)
 	}
@@ -78,7 +78,7 @@ func (c *comparison) planNewRequirement(d *HostDiff, h *Host, stored *keylimesta
 	if stored == nil || stored.Requirement != wanted {
 		d.addDetail("restrict the host after %s without attestation", FormatLifetime(h.AttestationLimit))
 		c.warnIfUnattested(h, name, stored)
-		if h.AttestationLimit < defaultAttestationLimit {
+		if h.AttestationLimit < DefaultAttestationLimit {
 			c.warnf("a power cut could restrict %s, because Keylime may need more than an hour to attest it again", h.Name)
 		}
 	} else if len(changes) == 0 {
@@ -113,16 +113,16 @@ func (c *comparison) warnIfUnattested(h *Host, name string, stored *keylimestate
 // checkRequirement rejects a requirement that OpenBao cannot enforce, or from which the host could
 // not recover. It warns about a name that the host would keep.
 func (c *comparison) checkRequirement(h *Host, r *report.Report) {
-	line := h.lineOf("require_attestation")
+	line := h.LineOf("require_attestation")
 	if c.observed.Keylime.Clock == nil {
-		c.add(line, `install the plugin's new package on every node, then run "omen init"`, "require_attestation for %s needs a newer plugin", h.Name)
+		c.Add(line, `install the plugin's new package on every node, then run "omen init"`, "require_attestation for %s needs a newer plugin", h.Name)
 		return
 	}
 	if !h.Runs(keylimeAgentName) {
 		return // a push agent needs no certificate
 	}
 	if problem := c.handWrittenCertificates(h, r); problem != "" {
-		c.add(line, "list all of the host's certificates in the fleet file and apply it first, or set require_attestation = false for the host",
+		c.Add(line, "list all of the host's certificates in the fleet file and apply it first, or set require_attestation = false for the host",
 			"%s cannot have require_attestation, because %s. That could keep its Keylime certificate from renewing during a restriction", h.Name, problem)
 	}
 	certs := h.Certificates()

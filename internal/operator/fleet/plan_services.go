@@ -36,9 +36,9 @@ func (c *comparison) describeServices(d *HostDiff, h *Host, record openbao.Host)
 	for _, cert := range h.Certificates() {
 		profiles = append(profiles, cert.Profile)
 	}
-	resolved, err := resolveSettings(h.Settings, profiles)
+	resolved, err := ResolveSettings(h.Settings, profiles)
 	if err != nil {
-		c.add(h.lineOf(""), "", "%v", err)
+		c.Add(h.LineOf(""), "", "%v", err)
 		return
 	}
 	diff, _ := c.settingsDiff(h, r)
@@ -88,8 +88,8 @@ func (d *HostDiff) describeSecretServices(secrets []config.Secret, diff settings
 	}
 }
 
-// resolveSettings returns the configuration of a host that has only the given settings and profiles.
-func resolveSettings(set settings.Set, profiles []string) (*config.Config, error) {
+// ResolveSettings returns the configuration of a host that has only the given settings and profiles.
+func ResolveSettings(set settings.Set, profiles []string) (*config.Config, error) {
 	text, err := withSettings(emptyTables(set, profiles), set)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (c *comparison) changesKeylimeSet(d *HostDiff, h *Host, r *report.Report, d
 	if previous := c.observed.Documents[r.Document]; previous != nil && r.Document != c.observed.Digest && changesMount(r, previous.KeylimeClients, c.observed.KeylimeClients) {
 		return true
 	}
-	changedArgs := slices.Concat(program.FormatExtras(lists.Subtract(h.extras(), reportedExtras(r)...)), d.NegatedArgs, d.Removals)
+	changedArgs := slices.Concat(program.FormatExtras(lists.Subtract(h.Extras(), reportedExtras(r)...)), d.NegatedArgs, d.Removals)
 	for _, arg := range changedArgs {
 		arg = strings.TrimPrefix(arg, program.NegationPrefix)
 		if cert, _ := program.CertificateByName(arg); cert.Keylime || arg == program.PushAgent || strings.HasPrefix(arg, program.KeylimeSettingPrefix) {

@@ -160,7 +160,7 @@ func isKnownWithoutService(name string, r *report.Report) bool {
 		return true
 	}
 	cert, _ := program.CertificateByName(name)
-	resolved, err := resolveSettings(nil, []string{cert.Profile})
+	resolved, err := ResolveSettings(nil, []string{cert.Profile})
 	return err == nil && !resolved.Certificates[0].HasService()
 }
 
@@ -172,10 +172,10 @@ func (c *comparison) explainCustomProfiles(d *HostDiff, h *Host) {
 		if !isNew || program.IsBuiltIn(p.Name) || h.HasProfile(p.Name) {
 			continue
 		}
-		if misplacedKeyHint(p.Name) != "" || !strings.Contains(p.Names[0], ".") {
+		if MisplacedKeyHint(p.Name) != "" || !strings.Contains(p.Names[0], ".") {
 			d.addDetail("%s: a certificate for the DNS name %s, which needs a custom profile %q on the host", p.Name, p.Names[0], p.Name)
 		}
-		if hint := misplacedKeyHint(p.Name); hint != "" {
+		if hint := MisplacedKeyHint(p.Name); hint != "" {
 			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf("%q is read as the name of a profile, and is not a setting: %s", p.Name, hint))
 		} else if builtIn := program.Aliases[p.Name]; builtIn != "" {
 			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf("%q is not a built-in profile: did you mean %s?", p.Name, builtIn))

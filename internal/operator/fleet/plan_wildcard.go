@@ -26,7 +26,7 @@ func (c *comparison) checkWildcardsInOpenBao(fixedRoles map[string]*pkirole.Role
 		fixed.AddCertificate(host, role.Program(), role.Domains, c.fleet.IsShared)
 		for _, name := range role.Wildcards() {
 			if covered, found := c.coverage.Conflict(host, name); found {
-				c.add(c.lineOfCovered(covered), "remove the wildcard from that role first", "%s of the PKI role %s covers %s", name, path, covered)
+				c.Add(c.lineOfCovered(covered), "remove the wildcard from that role first", "%s of the PKI role %s covers %s", name, path, covered)
 			}
 		}
 	}
@@ -34,7 +34,7 @@ func (c *comparison) checkWildcardsInOpenBao(fixedRoles map[string]*pkirole.Role
 		for _, p := range h.Programs {
 			for _, name := range p.Names {
 				if covered, found := fixed.Conflict(h.Name, name); found {
-					c.add(h.lineOf(p.Name), covered.Hint(), "%s: %s covers %s", p.Name, name, covered)
+					c.Add(h.LineOf(p.Name), covered.Hint(), "%s: %s covers %s", p.Name, name, covered)
 				}
 			}
 		}
@@ -43,9 +43,9 @@ func (c *comparison) checkWildcardsInOpenBao(fixedRoles map[string]*pkirole.Role
 
 func (c *comparison) lineOfCovered(n CoveredName) int {
 	if h := c.fleet.Find(n.Host); h != nil {
-		return h.lineOf("")
+		return h.LineOf("")
 	}
-	return c.fleet.serverValue.line()
+	return c.fleet.ServerLine()
 }
 
 // mustGiveUpWildcard reports whether name is a wildcard that a host's role cannot keep. The plan must not
@@ -70,7 +70,7 @@ func (c *comparison) checkWildcardSupport(d *HostDiff, h *Host, record openbao.H
 	}
 	for _, added := range d.AddedNames {
 		if i := slices.IndexFunc(added.Names, wildcard.Is); i >= 0 {
-			c.add(h.lineOf(added.Certificate), `upgrade the plugin and omen-agent first, without the wildcard in the file. To upgrade omen-agent, run "omen apply --package FILE"`,
+			c.Add(h.LineOf(added.Certificate), `upgrade the plugin and omen-agent first, without the wildcard in the file. To upgrade omen-agent, run "omen apply --package FILE"`,
 				"%s: the omen-agent of %s is too old for the wildcard %s, or has not reported since its upgrade", added.Certificate, h.Name, added.Names[i])
 		}
 	}

@@ -36,7 +36,7 @@ func (c *comparison) planPolicy(d *HostDiff, h *Host, keptRoles []string) {
 	write := func(text string) openbao.Change { return policyChange(h.Name, d.withOrderMarker(text)) }
 	switch {
 	case err != nil:
-		c.add(h.lineOf(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
+		c.Add(h.LineOf(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
 	case marker+after == unordered:
 		if lacksMarker := unordered == stored && d.withOrderMarker(stored) != stored; lacksMarker && len(d.Changes) > 0 {
 			d.addChange(write(stored))

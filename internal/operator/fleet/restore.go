@@ -151,7 +151,7 @@ func (c *comparison) checkTrustRoots() {
 		known = append(known, report.Digest(ca.Raw))
 	}
 	for _, fingerprint := range lists.Subtract(c.options.TrustRoots, known...) {
-		c.add(0, `run "omen ca" to see the fingerprints`, "--trust-root: the fleet has no root with the SHA-256 %s", fingerprint)
+		c.Add(0, `run "omen ca" to see the fingerprints`, "--trust-root: the fleet has no root with the SHA-256 %s", fingerprint)
 	}
 }
 

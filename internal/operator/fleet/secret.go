@@ -77,16 +77,16 @@ func (c *comparison) checkSecrets() {
 			to := HostSecretPath(h.Name, name)
 			switch {
 			case c.observed.KV == openbao.KVMissing:
-				c.add(h.lineOf("secrets"), "create it: bao secrets enable -path=kv kv-v2", "%s has secrets, but there is no KV mount at kv/", h.Name)
+				c.Add(h.LineOf("secrets"), "create it: bao secrets enable -path=kv kv-v2", "%s has secrets, but there is no KV mount at kv/", h.Name)
 				return
 			case c.observed.KV == openbao.KVVersion1:
-				c.add(h.lineOf("secrets"), "upgrade it: bao kv enable-versioning kv", "%s has secrets, but the KV mount at kv/ has version 1", h.Name)
+				c.Add(h.LineOf("secrets"), "upgrade it: bao kv enable-versioning kv", "%s has secrets, but the KV mount at kv/ has version 1", h.Name)
 				return
 			case c.observed.SecretExists[from] && c.observed.isKnownMissing(to):
-				c.add(h.lineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
+				c.Add(h.LineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s. Copy it to the new host name first", h.Name, name)
 			case c.observed.mayLoseSecret(h, name):
-				c.add(h.lineOf("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
+				c.Add(h.LineOf("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
 					"cannot tell whether %s would lose the secret %s when it is renamed", h.Name, name)
 			}
 		}

@@ -28,9 +28,9 @@ func (p *parser) parseProfiles(tables map[string]value) {
 		p.collectKeys(keys, v, settings.Profile, name)
 		switch profile, _ := program.Find(name); {
 		case profile.Certificates[0].Keylime:
-			p.add(v.line(), "choose another name", "Keylime's profile %s cannot be replaced", name)
+			p.Add(v.line(), "choose another name", "Keylime's profile %s cannot be replaced", name)
 		case len(keys) == 0:
-			p.add(v.line(), `add at least one key, such as service.action = "none"`, "the profile %s is empty", name)
+			p.Add(v.line(), `add at least one key, such as service.action = "none"`, "the profile %s is empty", name)
 		default:
 			p.checkKeysExist(keys)
 			maps.Copy(p.profiles, keys)
@@ -42,7 +42,7 @@ func (p *parser) parseProfiles(tables map[string]value) {
 func (p *parser) collectSettings(h *Host, merged, own *layer) {
 	for name, v := range own.longForms {
 		if !h.Runs(name) {
-			p.add(v.line(), `add names = ["NAME"], or `+quoteHostHint, "%s has no names", name)
+			p.Add(v.line(), `add names = ["NAME"], or `+quoteHostHint, "%s has no names", name)
 		}
 	}
 	values := merged.settings
@@ -54,7 +54,7 @@ func (p *parser) collectSettings(h *Host, merged, own *layer) {
 		}
 		isListed := slices.Contains(h.Secrets, k.Name)
 		if _, isOwn := own.settings[k]; isOwn && !isListed {
-			p.add(v.line(), "add it to secrets, or remove its table", "%s does not have the secret %s", h.Name, k.Name)
+			p.Add(v.line(), "add it to secrets, or remove its table", "%s does not have the secret %s", h.Name, k.Name)
 		}
 		return !isListed
 	})
@@ -66,7 +66,7 @@ func (p *parser) collectSettings(h *Host, merged, own *layer) {
 	for _, c := range certs {
 		profiles = append(profiles, c.Profile)
 	}
-	p.checkWithHostRules(values, profiles, config.CheckElsewhere, func() int { return h.lineOf("") })
+	p.checkWithHostRules(values, profiles, config.CheckElsewhere, func() int { return h.LineOf("") })
 }
 
 func encodeSettings(values map[settings.Key]value) settings.Set {
@@ -95,11 +95,11 @@ func (p *parser) checkWithHostRules(values map[settings.Key]value, profiles []st
 	set := encodeSettings(values)
 	tables := emptyTables(set, profiles)
 	file := set.String()
-	if p.validSettings[tables+file] || len(p.errorList) > maxShownErrors {
+	if p.validSettings[tables+file] || len(p.ErrorList) > maxShownErrors {
 		return
 	}
 	if len(file) > settings.MaxSize {
-		p.add(fallbackLine(), "move long commands into scripts", "the settings of a host are longer than %d bytes", settings.MaxSize)
+		p.Add(fallbackLine(), "move long commands into scripts", "the settings of a host are longer than %d bytes", settings.MaxSize)
 		return
 	}
 	text, err := withSettings(tables, set)
@@ -114,9 +114,9 @@ func (p *parser) checkWithHostRules(values map[settings.Key]value, profiles []st
 			line = values[k].line
 			hint = cmp.Or(hintInSubtable(k), hint)
 		}
-		p.add(line(), hint, "%v", invalid.Err)
+		p.Add(line(), hint, "%v", invalid.Err)
 	} else if err != nil {
-		p.add(fallbackLine(), "", "%v", err)
+		p.Add(fallbackLine(), "", "%v", err)
 	}
 }
 
@@ -126,7 +126,7 @@ func hintInSubtable(k settings.Key) string {
 	case k.Field != "agent_version" && slices.Contains(knownHostKeys(), k.Field):
 		return "move the line above this table's header"
 	case k.Field == "shared" || k.Table == settings.Certificate && k.Sub == "" && k.Field != "key":
-		return misplacedKeyHint(k.Field)
+		return MisplacedKeyHint(k.Field)
 	}
 	return ""
 }

@@ -45,9 +45,9 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// misplacedKeyHint explains where a setting belongs that users try to write into a host's table. It
+// MisplacedKeyHint explains where a setting belongs that users try to write into a host's table. It
 // returns "" for any other key.
-func misplacedKeyHint(key string) string {
+func MisplacedKeyHint(key string) string {
 	switch key {
 	case "server", "shared":
 		return "move it to the top of the file, before the first table"

@@ -17,14 +17,14 @@ func (p *parser) checkUniqueness() {
 	previousNames := map[string]bool{}
 	for _, h := range p.fleet.Hosts {
 		if p.fleet.Find(h.Name) != h {
-			p.add(h.lineOf(""), "a host's name is the first label of its DNS name. Give one of them another name, and set its address", "two hosts have the name %s", h.Name)
+			p.Add(h.LineOf(""), "a host's name is the first label of its DNS name. Give one of them another name, and set its address", "two hosts have the name %s", h.Name)
 		}
 		if h.PreviousName != "" && (previousNames[h.PreviousName] || p.fleet.Find(h.PreviousName) != nil) {
-			p.add(h.lineOf("was"), `rename one host at a time, and remove its "was" key afterwards`, "%s is the current or previous name of another host", h.PreviousName)
+			p.Add(h.LineOf("was"), `rename one host at a time, and remove its "was" key afterwards`, "%s is the current or previous name of another host", h.PreviousName)
 		}
 		previousNames[h.PreviousName] = true
 		if ownerName, taken := tpmOwners[h.TPM]; taken && h.TPM != "" {
-			p.add(h.lineOf("tpm"), `run "omen-agent identity" on each machine to check its TPM ID`, "host %s has the same TPM as host %s", h.Name, ownerName)
+			p.Add(h.LineOf("tpm"), `run "omen-agent identity" on each machine to check its TPM ID`, "host %s has the same TPM as host %s", h.Name, ownerName)
 		}
 		tpmOwners[h.TPM] = h.Name
 		for _, c := range h.Certificates() {
@@ -33,7 +33,7 @@ func (p *parser) checkUniqueness() {
 					continue
 				}
 				if ownerName, taken := claimOwners[claim]; taken && ownerName != h.Name {
-					p.add(h.lineOf(c.Program), "remove it from one of the hosts, or list it in \"shared\" at the top of the file",
+					p.Add(h.LineOf(c.Program), "remove it from one of the hosts, or list it in \"shared\" at the top of the file",
 						"%s: %s already belongs to host %s", c.Program, claim.Name, ownerName)
 				}
 				claimOwners[claim] = h.Name

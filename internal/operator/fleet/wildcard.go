@@ -89,8 +89,8 @@ func (c *Coverage) Conflict(host, name string) (CoveredName, bool) {
 	return covered[i], true
 }
 
-// coverage returns the names in the file.
-func (f *Fleet) coverage() *Coverage {
+// Coverage returns the names in the file.
+func (f *Fleet) Coverage() *Coverage {
 	c := new(Coverage)
 	c.AddServers(f.Servers)
 	for _, h := range f.Hosts {
@@ -103,14 +103,14 @@ func (f *Fleet) coverage() *Coverage {
 
 // checkWildcards rejects a wildcard for Keylime, and a wildcard that covers another name in the file.
 func (p *parser) checkWildcards() {
-	coverage := p.fleet.coverage()
+	coverage := p.fleet.Coverage()
 	for _, h := range p.fleet.Hosts {
 		for _, program := range h.Programs {
 			for _, name := range lists.Filter(program.Names, wildcard.Is) {
 				if program.Certificates[0].Keylime {
-					p.add(h.lineOf(program.Name), "list the exact name", "%s: Keylime's certificates cannot have the wildcard %s", program.Name, name)
+					p.Add(h.LineOf(program.Name), "list the exact name", "%s: Keylime's certificates cannot have the wildcard %s", program.Name, name)
 				} else if covered, found := coverage.Conflict(h.Name, name); found {
-					p.add(h.lineOf(program.Name), covered.Hint(), "%s: %s covers %s", program.Name, name, covered)
+					p.Add(h.LineOf(program.Name), covered.Hint(), "%s: %s covers %s", program.Name, name, covered)
 				}
 			}
 		}

@@ -31,7 +31,7 @@ func (d *HostDiff) withdrawNames(role *pkirole.Role, allowed, keep []string) ope
 	if len(lost) == 0 {
 		return nil
 	}
-	fields := nameFields(lists.Subtract(allowed, lost...))
+	fields := NameFields(lists.Subtract(allowed, lost...))
 	d.withdraw(openbao.Patch(role.Path(), fields), describeLostNames(role, lost)...)
 	return fields
 }
