@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/observed"
@@ -140,7 +141,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 // only with --wait, or if a host has stopped trusting the fleet's root CA.
 //
 // emptyDiff is the plan's diff if the plan had no changes, and nil otherwise.
-func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Rollout, output *applyOutput, emptyDiff *fleet.Diff) error {
+func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Rollout, output *applyOutput, emptyDiff *planner.Diff) error {
 	if c.Wait > 0 {
 		termsafe.Fprintf(s.stderr, "Waiting up to %s for the hosts' reports...\n", fleet.FormatLifetime(time.Duration(c.Wait)))
 	}
@@ -149,7 +150,7 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Ro
 		return err
 	} else if err != nil {
 		termsafe.Fprintf(s.stderr, "omen: cannot read the hosts' reports: %s\n", err)
-		diff = new(fleet.Diff)
+		diff = new(planner.Diff)
 	}
 	output.Drifts = diff.Drifts
 	output.Unreported = diff.Unreported
@@ -162,7 +163,7 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Ro
 		}
 		printAttestedHosts(w, diff.Attested)
 	})
-	if i := slices.IndexFunc(diff.Drifts, func(g *fleet.Drift) bool { return g.NeedsTrustRoot }); i >= 0 && err == nil {
+	if i := slices.IndexFunc(diff.Drifts, func(g *planner.Drift) bool { return g.NeedsTrustRoot }); i >= 0 && err == nil {
 		return errhint.Errorf(diff.Drifts[i].Hint, "%s cannot renew: %s", diff.Drifts[i].Host, diff.Drifts[i].Problem)
 	}
 	if c.Wait > 0 && len(driftedHosts) > 0 {
@@ -184,25 +185,25 @@ func (c *applyCommand) explainFailedWait(w io.Writer, drifted, blocked []string)
 
 // printPlanToConfirm prints the plan without the current problems of the hosts that it connects to.
 // Applying the plan fixes most of those problems, and reportDrift prints the rest afterwards.
-func printPlanToConfirm(w io.Writer, diff *fleet.Diff) {
+func printPlanToConfirm(w io.Writer, diff *planner.Diff) {
 	connectsTo := map[string]bool{}
 	for _, d := range diff.SSHHosts() {
 		connectsTo[d.Host] = true
 	}
 	shown := *diff
-	shown.Drifts = slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *fleet.Drift) bool { return connectsTo[drift.Host] })
+	shown.Drifts = slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *planner.Drift) bool { return connectsTo[drift.Host] })
 	shown.Unreported = slices.DeleteFunc(slices.Clone(diff.Unreported), func(host string) bool { return connectsTo[host] })
 	printPlan(w, &shown)
 }
 
 // withoutFailedHosts leaves out the drift of hosts on which the rollout has failed. Their errors name
 // the cause, whereas the hints for drift assume a host that has joined.
-func withoutFailedHosts(drifts []*fleet.Drift, results []*rollout.Result) []*fleet.Drift {
+func withoutFailedHosts(drifts []*planner.Drift, results []*rollout.Result) []*planner.Drift {
 	failed := map[string]bool{}
 	for _, r := range results {
 		failed[r.Host] = r.Err != nil || r.HeldBack // renewing a host that was held back would drop its name
 	}
-	return slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Drift) bool { return failed[drift.Host] })
+	return slices.DeleteFunc(slices.Clone(drifts), func(drift *planner.Drift) bool { return failed[drift.Host] })
 }
 
 // printProgress prints a line when the rollout to a host starts, and another when it ends.
@@ -234,15 +235,15 @@ func (s *session) printWait(host, name string) {
 type applyOutput struct {
 	Hosts      []*rollout.Result `json:"hosts"`
 	Warnings   []string          `json:"remarks"`
-	Drifts     []*fleet.Drift    `json:"gaps,omitempty"`
+	Drifts     []*planner.Drift  `json:"gaps,omitempty"`
 	Unreported []string          `json:"unknown,omitempty"`
 
-	Attested []fleet.AttestedHost `json:"attested,omitempty"`
+	Attested []planner.AttestedHost `json:"attested,omitempty"`
 }
 
 // printAttestedHosts prints one line per runtime policy, listing the hosts that Keylime attests
 // with it.
-func printAttestedHosts(w io.Writer, attested []fleet.AttestedHost) {
+func printAttestedHosts(w io.Writer, attested []planner.AttestedHost) {
 	hosts := map[string][]string{}
 	for _, a := range attested {
 		hosts[a.String()] = append(hosts[a.String()], a.Host)

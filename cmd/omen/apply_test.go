@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/observed"
@@ -54,9 +54,9 @@ web5  done
 
 // While it asks for confirmation, "omen apply" must not suggest what it is about to do itself.
 func TestPlanOmitsHintsThatApplyCarriesOut(t *testing.T) {
-	diff := &fleet.Diff{
-		Hosts: []*fleet.HostDiff{{Host: "web3", SSH: "root@web3", Rejoin: true, RunsJoin: true}, {Host: "web5", Rejoin: true}},
-		Drifts: []*fleet.Drift{
+	diff := &planner.Diff{
+		Hosts: []*planner.HostDiff{{Host: "web3", SSH: "root@web3", Rejoin: true, RunsJoin: true}, {Host: "web5", Rejoin: true}},
+		Drifts: []*planner.Drift{
 			{Host: "web3", Problem: "lacks trust", Hint: "join web3", JoinArgs: []string{"trust"}, Planned: true},
 			{Host: "web3", Problem: "has expired", Hint: "inspect web3"},
 			{Host: "web5", Problem: "lacks trust", Hint: "join web5", JoinArgs: []string{"trust"}},
@@ -74,7 +74,7 @@ func TestPlanOmitsHintsThatApplyCarriesOut(t *testing.T) {
 }
 
 func TestPlanIsColoredOnTerminal(t *testing.T) {
-	diff := &fleet.Diff{Hosts: []*fleet.HostDiff{{Host: "web3", New: true}, {Host: "db"}}, Drifts: []*fleet.Drift{{Host: "web5"}}}
+	diff := &planner.Diff{Hosts: []*planner.HostDiff{{Host: "web3", New: true}, {Host: "db"}}, Drifts: []*planner.Drift{{Host: "web5"}}}
 	got := termtest.Capture(t, "xterm", "", func(w io.Writer) { must.OK(t, termcolor.PrintJSONOrTable(w, false, diff, printPlan)) })
 	for _, want := range []string{"\x1b[32m+ web3\x1b[0m  ", "\x1b[33m~ db\x1b[0m    ", "\x1b[1;31m! web5\x1b[0m"} {
 		if !strings.Contains(got, want) {
@@ -85,9 +85,9 @@ func TestPlanIsColoredOnTerminal(t *testing.T) {
 
 func TestPrintProgress(t *testing.T) {
 	var output strings.Builder
-	web3 := &fleet.HostDiff{Host: "web3", SSH: "root@web3"}
+	web3 := &planner.HostDiff{Host: "web3", SSH: "root@web3"}
 	printProgress(&output, rollout.Progress{Diff: web3})
-	printProgress(&output, rollout.Progress{Diff: &fleet.HostDiff{Host: "bao", SSH: "root@bao", Local: true}})
+	printProgress(&output, rollout.Progress{Diff: &planner.HostDiff{Host: "bao", SSH: "root@bao", Local: true}})
 	printProgress(&output, rollout.Progress{Diff: web3, Result: &rollout.Result{Err: io.EOF}, Elapsed: 2400 * time.Millisecond, Finished: 1, Total: 2})
 	const want = "Updating web3 over SSH (root@web3)...\nUpdating bao on this machine...\nFailed on web3 after 2s (1 of 2)\n"
 	if output.String() != want {
@@ -114,7 +114,7 @@ func TestApplyPrintsProgressToStderr(t *testing.T) {
 
 func TestEmptyPlanListsHostsWithoutBootEnforcement(t *testing.T) {
 	var plan strings.Builder
-	printPlan(&plan, &fleet.Diff{UnenforcedBoots: []string{"web3", "web4"}})
+	printPlan(&plan, &planner.Diff{UnenforcedBoots: []string{"web3", "web4"}})
 	const want = `nothing to do, but the boot policy is not in effect on web3, web4` + "\n"
 	if plan.String() != want {
 		t.Errorf("got %q, want %q", plan.String(), want)

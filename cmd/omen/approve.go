@@ -10,8 +10,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/admin"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -59,7 +59,7 @@ func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client) error 
 		return errhint.Errorf("add the host and its certificate names to the file, then run this command again", "%s is not in %s", c.Host, c.File)
 	}
 	onResult := func(r *rollout.Result) { printFailures(s.stderr, r) }
-	plan, _ := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: fleet.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult, Immediate: true})
+	plan, _ := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult, Immediate: true})
 	return plan.Execute()
 }
 

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/ekservice"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -31,7 +32,7 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r rollout
 	if err := plan.Err(); err != nil {
 		return err
 	}
-	err := termcolor.PrintJSONOrTable(s.stderr, false, diff, func(w io.Writer, diff *fleet.Diff) { printDownloads(w, diff, r.Downloads) })
+	err := termcolor.PrintJSONOrTable(s.stderr, false, diff, func(w io.Writer, diff *planner.Diff) { printDownloads(w, diff, r.Downloads) })
 	if err != nil {
 		return err
 	}
@@ -53,7 +54,7 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r rollout
 	return rollout.CollectErrors(output.Hosts)
 }
 
-func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) {
+func printDownloads(w io.Writer, diff *planner.Diff, downloads map[string]string) {
 	for _, d := range diff.Hosts {
 		printHostDiff(w, d)
 		termsafe.Fprintf(w, "\tits TPM stores no EK certificate, so omen will download it from %s\n", downloads[d.Host])
@@ -63,8 +64,8 @@ func printDownloads(w io.Writer, diff *fleet.Diff, downloads map[string]string) 
 
 // warnAboutDownloads adds a warning to diff if a new host may need its EK certificate downloaded
 // from the TPM vendor.
-func warnAboutDownloads(file *fleet.Fleet, diff *fleet.Diff) {
-	mayNeedDownload := func(d *fleet.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
+func warnAboutDownloads(file *fleet.Fleet, diff *planner.Diff) {
+	mayNeedDownload := func(d *planner.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayNeedDownload) {
 		diff.Warnings = append(diff.Warnings, "if a new host's TPM stores no EK certificate, applying this plan offers to download it from "+
 			ekservice.AMDHost+" or "+ekservice.IntelHost)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	hostreport "funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -93,7 +93,7 @@ func attentionLines(h *snapshot.Host, now time.Time) (lines []string) {
 			lines = append(lines, c.Name+" "+formatExpiry(c, now)+formatCertificateState(c))
 		}
 	}
-	if order, known := fleet.CompareVersions(formatAgentVersion(h), version); known && order < 0 {
+	if order, known := planner.CompareVersions(formatAgentVersion(h), version); known && order < 0 {
 		lines = append(lines, "omen-agent "+formatAgentVersion(h)+" is older than omen")
 	}
 	return lines

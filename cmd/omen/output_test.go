@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/autounseal"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 func TestPlanHasOneLinePerChange(t *testing.T) {
-	diff := &fleet.Diff{Hosts: []*fleet.HostDiff{{Host: "kl", New: true, SSH: "root@kl", AddedNames: []fleet.CertificateNames{
+	diff := &planner.Diff{Hosts: []*planner.HostDiff{{Host: "kl", New: true, SSH: "root@kl", AddedNames: []planner.CertificateNames{
 		{Certificate: "verifier", Names: []string{"verifier.test", "192.0.2.10"}},
 		{Certificate: "tenant", Names: []string{"tenant.test"}},
 	}}}}

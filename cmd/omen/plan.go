@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -124,11 +125,11 @@ func checkHostsListed(file *fleet.Fleet, names []string) error {
 	return nil
 }
 
-func (f *fleetFlags) options() fleet.Options {
-	return fleet.Options{Prune: f.Prune, Force: f.Force, NoSSH: f.NoSSH, IsLocal: remote.IsLocal, TrustRoots: joindoc.Digests(f.TrustRoot)}
+func (f *fleetFlags) options() planner.Options {
+	return planner.Options{Prune: f.Prune, Force: f.Force, NoSSH: f.NoSSH, IsLocal: remote.IsLocal, TrustRoots: joindoc.Digests(f.TrustRoot)}
 }
 
-func printPlan(w io.Writer, diff *fleet.Diff) {
+func printPlan(w io.Writer, diff *planner.Diff) {
 	for _, d := range diff.Hosts {
 		printHostDiff(w, d)
 	}
@@ -157,7 +158,7 @@ func printPlan(w io.Writer, diff *fleet.Diff) {
 	printDrift(w, unexplainedDrifts(diff), diff.Unreported)
 }
 
-func printHostDiff(w io.Writer, d *fleet.HostDiff) {
+func printHostDiff(w io.Writer, d *planner.HostDiff) {
 	color := termcolor.Yellow
 	if d.New {
 		color = termcolor.Green
@@ -171,12 +172,12 @@ func printHostDiff(w io.Writer, d *fleet.HostDiff) {
 
 // unexplainedDrifts returns the drifts that the plan's own lines do not cover. In particular, it
 // omits a drift that applying the plan fixes.
-func unexplainedDrifts(diff *fleet.Diff) []*fleet.Drift {
-	planned := map[string]*fleet.HostDiff{}
+func unexplainedDrifts(diff *planner.Diff) []*planner.Drift {
+	planned := map[string]*planner.HostDiff{}
 	for _, d := range diff.Hosts {
 		planned[d.Host] = d
 	}
-	return slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *fleet.Drift) bool {
+	return slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *planner.Drift) bool {
 		d := planned[drift.Host]
 		return d != nil && (d.New || len(d.AddedNames)+len(d.RemovedNames) > 0 || drift.Planned)
 	})
@@ -184,7 +185,7 @@ func unexplainedDrifts(diff *fleet.Diff) []*fleet.Drift {
 
 // printDrift prints each distinct drift once, with all affected hosts, followed by the hosts that
 // have not reported.
-func printDrift(w io.Writer, drifts []*fleet.Drift, unreported []string) {
+func printDrift(w io.Writer, drifts []*planner.Drift, unreported []string) {
 	hosts := map[[2]string][]string{}
 	for _, drift := range drifts {
 		hosts[[2]string{drift.Problem, drift.Hint}] = append(hosts[[2]string{drift.Problem, drift.Hint}], drift.Host)

@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/testutil/baotest"
@@ -35,7 +36,7 @@ func newTestRollout(t *testing.T, bao *openbao.Client, address, hosts string) *t
 	f, err := fleet.Parse("fleet.toml", []byte(fmt.Sprintf("server = %q\n%s", address, hosts)))
 	must.OK(t, err)
 	r := &testRollout{bao: bao, results: map[string]*rollout.Result{}}
-	r.Rollout = rollout.Rollout{Fleet: f, Options: fleet.Options{NoSSH: true}, OnResult: func(result *rollout.Result) { r.results[result.Host] = result }}
+	r.Rollout = rollout.Rollout{Fleet: f, Options: planner.Options{NoSSH: true}, OnResult: func(result *rollout.Result) { r.results[result.Host] = result }}
 	// The client uses a fault-injecting proxy. An injected failure leaves the lock held, so make it
 	// expire quickly.
 	if bao.Address != address {
@@ -50,7 +51,7 @@ func (r *testRollout) apply(ctx context.Context) error {
 	return p.Execute()
 }
 
-func (r *testRollout) diff(t *testing.T) *fleet.Diff {
+func (r *testRollout) diff(t *testing.T) *planner.Diff {
 	t.Helper()
 	p, diff := rollout.Apply(r.bao, r.Rollout)
 	must.OK(t, p.Err())
@@ -225,7 +226,7 @@ func TestApplyDoesNotEnforceUnmeasuredBoot(t *testing.T) {
 		t.Errorf("%v, %v", err, r.results)
 	}
 	diff := r.diff(t)
-	if !slices.ContainsFunc(diff.Drifts, func(d *fleet.Drift) bool {
+	if !slices.ContainsFunc(diff.Drifts, func(d *planner.Drift) bool {
 		return d.Differs && strings.Contains(d.Problem, "is not enforced: nothing was measured")
 	}) {
 		t.Errorf("drifts: %v", diff.Drifts)

@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/testutil/baostub"
@@ -163,7 +164,7 @@ func TestSelectedReadAgreesWithWholeRead(t *testing.T) {
 		all := r.diff(t)
 		r.OnlyHosts = []string{"web"}
 		one := r.diff(t)
-		drifts := lists.Filter(all.Drifts, func(d *fleet.Drift) bool { return d.Host == "web" })
+		drifts := lists.Filter(all.Drifts, func(d *planner.Drift) bool { return d.Host == "web" })
 		if !reflect.DeepEqual(one.Hosts, all.Hosts) || !reflect.DeepEqual(one.Drifts, drifts) {
 			t.Errorf("%s: the plans differ:\n%+v\n%+v", want, one, all)
 		}

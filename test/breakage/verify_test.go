@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -135,7 +135,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 			return
 		}
 		first := &health.Finding{Message: got.output}
-		if index := slices.IndexFunc(got.Findings, func(f *health.Finding) bool { return f.Hint != fleet.RestoreWarning }); index >= 0 {
+		if index := slices.IndexFunc(got.Findings, func(f *health.Finding) bool { return f.Hint != planner.RestoreWarning }); index >= 0 {
 			first = got.Findings[index]
 		}
 		var err error

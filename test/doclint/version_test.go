@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/util/buildinfo"
 	"funlab.casa/omen/plugin"
 )
@@ -19,7 +19,7 @@ func TestDevelopmentVersionIsNewest(t *testing.T) {
 		t.Fatal("CHANGELOG.md lists no release")
 	}
 	for _, release := range releases {
-		order, ok := fleet.CompareVersions(buildinfo.Development, release[1])
+		order, ok := planner.CompareVersions(buildinfo.Development, release[1])
 		if !ok || order <= 0 {
 			t.Errorf("%s is released: raise build.Development, which is %s", release[1], buildinfo.Development)
 		}

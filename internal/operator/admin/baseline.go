@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/lists"
@@ -132,7 +132,7 @@ func (p *promotion) addToRecord(h openbao.Host, verdict *openbao.BootVerdict) {
 	path := p.Bao.HostPath(h.Name)
 	if h.SignedBoot.IsEnforced() && (len(verdict.SignedFindings()) > 0 || verdict.UpgradesRecord()) {
 		p.Add("accept the current signers and kernel options of "+h.Name+", in addition to the previous ones",
-			openbao.Write(fleet.SignedBootPath(path), openbao.Fields{"accept": verdict.SignedID}))
+			openbao.Write(planner.SignedBootPath(path), openbao.Fields{"accept": verdict.SignedID}))
 	}
 	if len(h.PCRDigests) > 0 && !slices.Contains(h.PCRDigests, verdict.State.PCRDigest) {
 		digests := lists.Union(h.PCRDigests, verdict.State.PCRDigest)

@@ -8,9 +8,9 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/quarantine"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 )
@@ -40,7 +40,7 @@ func Quarantine(bao *openbao.Client, names ...string) *plan.Plan {
 // cannot be read, the note reports that instead, and the plan continues.
 func noteSecrets(p *plan.Plan, host string) {
 	child := p.Bao.Child()
-	names := fleet.SecretsInPolicy(child.Policy(attest.HostPolicy(host)), host)
+	names := planner.SecretsInPolicy(child.Policy(attest.HostPolicy(host)), host)
 	if err := child.Err(); err != nil {
 		p.Notef("cannot tell which secrets %s may have copied, because its policy could not be read", host)
 	} else if len(names) > 0 {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/lists"
@@ -99,7 +99,7 @@ func (a *auditor) checkForeignRoots() {
 
 // checkReportedRoots finds foreign roots in the hosts' reports. It records its error in bao.
 func (a *auditor) checkReportedRoots(bao *openbao.Client) {
-	known := fleet.RootDigests(bao.Documents()...)
+	known := planner.RootDigests(bao.Documents()...)
 	if bao.Err() != nil {
 		return
 	}

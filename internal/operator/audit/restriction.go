@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -53,7 +54,7 @@ func (a *auditor) checkRestrictedAccess() {
 
 // unattestedRules returns the rules that "omen apply" writes to [keylimestate.UnattestedPolicy].
 func (a *auditor) unattestedRules() openbao.Rules {
-	rules, _ := openbao.ParseRules(fleet.UnattestedPolicy(a.bao.Fleet(), a.bao.Accessor)) // generated rules always parse
+	rules, _ := openbao.ParseRules(planner.UnattestedPolicy(a.bao.Fleet(), a.bao.Accessor)) // generated rules always parse
 	return rules
 }
 

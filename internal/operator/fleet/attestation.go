@@ -408,3 +408,11 @@ func updateHint(agent keylimestate.Agent) string {
 	}
 	return hint
 }
+
+// PolicySuffix names a runtime policy in parentheses, for the end of a sentence.
+func PolicySuffix(policy string) string {
+	if policy == "" {
+		return " (no runtime policy, unless it was given one by hand)"
+	}
+	return fmt.Sprintf(" (policy %q)", policy)
+}

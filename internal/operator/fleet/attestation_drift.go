@@ -54,19 +54,3 @@ func (e attestationExplainer) explainLostRegistration(a *Attestation) {
 	}
 	a.setHintOnHost("Restart the Keylime agent, which registers it again.", termsafe.Command("systemctl", "restart", unit))
 }
-
-// hasRepairableDrift reports whether writing a host's settings again corrects the verifier. That
-// never applies to a host that has failed, whose verdict only an explicit reset may clear.
-func hasRepairableDrift(stored keylimestate.Record) bool {
-	status := stored.Status
-	return (status.Drifted || status.State == keylimestate.Deleted) && !status.Failing && !stored.NeedsAdd()
-}
-
-// renewalsToRegister returns the certificate of a pull agent whose registration was deleted.
-// Renewing it restarts the agent, which then registers again.
-func (c *comparison) renewalsToRegister(h *Host) []string {
-	if h.Attest == On && h.Runs("agent") && c.observed.Keylime.Poll.IsCurrent() && c.observed.Keylime.Record(h.Name).Status.Unregistered {
-		return []string{"agent"}
-	}
-	return nil
-}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -38,15 +37,4 @@ func isInDomain(name, domain string) bool {
 		return true
 	}
 	return strings.HasSuffix(name, "."+strings.TrimPrefix(domain, "."))
-}
-
-// permittedDomainsSuffix returns a suffix for an error message that lists the permitted DNS domains
-// of the first constrained CA in chain. It returns "" if no CA lists a domain other than localhost.
-func permittedDomainsSuffix(chain []*x509.Certificate) string {
-	for _, ca := range chain {
-		if domains := lists.Subtract(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
-			return " (the CA is valid only for " + strings.Join(domains, ", ") + ")"
-		}
-	}
-	return ""
 }

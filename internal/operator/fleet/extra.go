@@ -2,17 +2,7 @@
 
 package fleet
 
-import (
-	"crypto/x509"
-	"fmt"
-	"slices"
-	"strings"
-
-	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/shared/program"
-	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/issuer"
-)
+import "funlab.casa/omen/internal/shared/program"
 
 // trustAnyName is the value of the trust key that accepts a root without name constraints.
 const trustAnyName = "any name"
@@ -21,19 +11,6 @@ const trustAnyName = "any name"
 // quarantine and Keylime settings.
 func (h *Host) Extras() []program.Extra {
 	return append(BuildExtras(h.Secrets, h.Trust == On, h.TrustAnyName, h.Quarantine == On), KeylimeExtras(h.PushAgent, h.KeylimeSettings)...)
-}
-
-// reportedExtras returns the extra join arguments that a host currently has, according to its
-// report. r may be nil.
-func reportedExtras(r *report.Report) []program.Extra {
-	if r == nil {
-		return nil
-	}
-	var secrets []string
-	for _, s := range r.Secrets {
-		secrets = append(secrets, s.Name)
-	}
-	return append(BuildExtras(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), KeylimeExtras(r.PushAgent, r.KeylimeSettings)...)
 }
 
 // BuildExtras returns the join arguments for secrets, trust and quarantine.
@@ -51,73 +28,4 @@ func BuildExtras(secrets []string, trust, anyName, quarantine bool) (extras []pr
 		extras = append(extras, program.Extra{Kind: program.Quarantine})
 	}
 	return extras
-}
-
-func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
-
-// checkTrust rejects trust = true if none of the roots has name constraints. It reports the error
-// only for the first host with that setting. One constrained root is enough, because a host skips
-// an unconstrained root that has a constrained successor.
-func (c *comparison) checkTrust() {
-	roots := c.observed.PKI.Roots()
-	i := slices.IndexFunc(c.fleet.Hosts, func(h *Host) bool { return h.Trust == On && !h.TrustAnyName })
-	if i >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.HasDNSConstraints) {
-		h := c.fleet.Hosts[i]
-		c.Add(h.LineOf("trust"), `limit the root to your domain with "omen ca replace --domain DOMAIN", or accept the risk with trust = "any name"`,
-			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
-	}
-}
-
-// negatedArgs returns the join arguments, such as "no-trust", that remove settings from a host. The
-// candidates are the settings that the host reports but the file does not list. It warns about each
-// candidate that it leaves in place, unless planGrants has already warned about it.
-func (c *comparison) negatedArgs(d *HostDiff, h *Host, r *report.Report) (args []string) {
-	for _, e := range lists.Subtract(reportedExtras(r), h.Extras()...) {
-		switch {
-		case r.Document == "": // the host is configured manually in agent.toml
-		case isTrust(e) && h.Trust == On: // the new trust argument replaces the old one
-		case e.Kind == program.KeylimeSettingPrefix && h.KeylimeSettings[e.Name] != "": // the new value replaces the old one
-		case e.Kind == program.PushAgent && !h.ForbidsPushAgent(): // keep a push agent, which may have been added manually
-		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
-			e.Negated = true
-			args = append(args, e.String())
-			if isTrust(e) {
-				c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.TrustChangeNote)
-			}
-			if e.Kind == program.KeylimeSettingPrefix && e.Name != program.KeyAgentVersion {
-				c.diff.Warnings = lists.Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
-			}
-		case !slices.Contains(d.newGrants, e):
-			c.warnf(`%s still has the setting %s, which is not in the fleet file. To remove it, run "omen apply --prune"`, h.Name, e)
-		}
-	}
-	return args
-}
-
-// describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
-// warnings about the limits of that trust.
-func (c *comparison) describeNewTrust(d *HostDiff, h *Host, r *report.Report) {
-	if !d.RunsJoin && !d.New || !slices.ContainsFunc(lists.Subtract(h.Extras(), reportedExtras(r)...), isTrust) {
-		return
-	}
-	warning := ""
-	if h.TrustAnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.HasDNSConstraints(root) }) {
-		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
-	}
-	d.addDetail("add the root CA to the system trust store%s", warning)
-	c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.TrustVisibilityNote)
-	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.HasDNSConstraints) {
-		c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.NameConstraintsNote)
-	}
-}
-
-// compareExtras records a drift for each extra join argument that the host lacks or must drop.
-// Fixing such a drift requires a new join.
-func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
-	if missing := lists.Subtract(dc.host.Extras(), reportedExtras(r)...); len(missing) > 0 {
-		dc.addJoinDrift(true, "the host is not configured with %s", strings.Join(program.FormatExtras(missing), ", "))
-	}
-	for _, arg := range negated {
-		dc.addJoinDrift(true, "the host is still configured with %s", strings.TrimPrefix(arg, program.NegationPrefix))
-	}
 }

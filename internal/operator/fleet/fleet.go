@@ -158,3 +158,8 @@ func (h *Host) LineOf(key string) int {
 
 // ServerLine returns the line number of the "server" key.
 func (f *Fleet) ServerLine() int { return f.serverValue.line() }
+
+// MayConnect reports whether omen uses SSH for a host that has logged in.
+func (h *Host) MayConnect() bool {
+	return h.SSHSetting == On || h.SSHSetting == Unset && (h.TPM == "" || h.Uncertified)
+}

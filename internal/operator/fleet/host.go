@@ -225,3 +225,20 @@ func (p *parser) parsePrograms(h *Host, l *layer) {
 		}
 	}
 }
+
+// FormatLifetime formats a duration without trailing zero units, for example "24h" instead of
+// "24h0m0s".
+func FormatLifetime(ttl time.Duration) string {
+	text := ttl.String()
+	for _, suffix := range []string{"m0s", "h0m"} {
+		if strings.HasSuffix(text, suffix) {
+			text = text[:len(text)-2]
+		}
+	}
+	return text
+}
+
+// UncertifiedTPMSetting returns the fleet file line that admits a TPM without an EK certificate.
+func UncertifiedTPMSetting(id attest.TPMID) string {
+	return fmt.Sprintf("tpm = %q", attest.UncertifiedPrefix+string(id))
+}

@@ -190,3 +190,18 @@ func hostNames(hosts []*Host) string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// UsesKeylime reports whether the host runs a Keylime agent or the tenant. Comparing such a host
+// requires [Observed.Keylime].
+func (h *Host) UsesKeylime() bool { return h.Runs("agent") || h.PushAgent || h.Runs("tenant") }
+
+// ExemptionFromRequirement returns why require_attestation does not apply to the host, or "".
+func (h *Host) ExemptionFromRequirement() string {
+	switch {
+	case h.Runs("verifier") || h.Runs("registrar"):
+		return "all attestation depends on its Keylime servers"
+	case h.Runs("tenant"):
+		return "its tenant certificate lets it administer Keylime"
+	}
+	return ""
+}

@@ -4,11 +4,6 @@ package fleet
 
 import "funlab.casa/omen/internal/shared/program"
 
-// settingsRemovedNote is the warning shown when "omen apply --prune" removes the Keylime settings
-// that the "attest" key had added to a host.
-const settingsRemovedNote = "Keylime will return to the addresses and the mode in its own configuration files. " +
-	"To keep attestation running, first copy these settings from 50-omen.conf into those files. A Keylime agent keeps its UUID"
-
 // assignKeylimeSettings computes the Keylime settings for each host's join command. The fleet must
 // already be validated.
 func (f *Fleet) assignKeylimeSettings() {

@@ -3,11 +3,8 @@
 package fleet
 
 import (
-	"slices"
 	"strings"
 	"testing"
-
-	"funlab.casa/omen/attest/report"
 )
 
 func TestJoinCommandIncludesKeylimeSettings(t *testing.T) {
@@ -31,31 +28,6 @@ func TestJoinCommandIncludesKeylimeSettings(t *testing.T) {
 	} {
 		if got := strings.Join(mustParse(t, tc.text).Find(tc.host).JoinArgs(), " "); got != tc.want {
 			t.Errorf("%s: got %q, want %q in\n%s", tc.host, got, tc.want, tc.text)
-		}
-	}
-}
-
-func TestKeylimeSettingsRemoval(t *testing.T) {
-	const pullHost = "[host.a]\nagent = \"a.test\"\n"
-	configuredReport := report.Report{Document: "joined", KeylimeSettings: map[string]string{"registrar": "10.0.0.9", "address": "a.test"}}
-	pushAgentReport := report.Report{Document: "joined", PushAgent: true}
-	for name, tc := range map[string]struct {
-		file     string
-		reported report.Report
-		prune    bool
-		want     []string
-	}{
-		"a new value replaces the old one": {file: pullHost + "attest = true\n", reported: configuredReport, prune: true},
-		"attest is removed":                {file: pullHost, reported: configuredReport},
-		"attest is off":                    {file: pullHost + "attest = false\n", reported: configuredReport},
-		"pruned":                           {file: pullHost, reported: configuredReport, prune: true, want: []string{"no-keylime:registrar", "no-keylime:address"}},
-		"a push agent added by hand":       {file: "[host.a]\n", reported: pushAgentReport, prune: true},
-		"push_agent is off":                {file: "[host.a]\npush_agent = false\n", reported: pushAgentReport, want: []string{"no-keylime-push-agent"}},
-		"a pull agent replaces it":         {file: pullHost, reported: pushAgentReport, want: []string{"no-keylime-push-agent"}},
-	} {
-		c := &comparison{options: Options{Prune: tc.prune}, diff: new(Diff)}
-		if got := c.negatedArgs(new(HostDiff), mustParse(t, keylimeServerFile+tc.file).Find("a"), &tc.reported); !slices.Equal(got, tc.want) {
-			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
 }

@@ -92,3 +92,33 @@ func TestControllerSelection(t *testing.T) {
 		t.Errorf("a fleet without a tenant has controller %s", got.Name)
 	}
 }
+
+const (
+	pullAgentLine   = "agent = [\"a.test\"]\n"
+	serverHostLines = "[host.server]\nverifier = [\"s.test\"]\nregistrar = [\"s.test\"]\ntenant = [\"s.test\"]\n"
+)
+
+const (
+	attestedLines   = pullAgentLine + "attest = \"base\"\n"
+	requiringLines  = attestedLines + "require_attestation = true\n"
+	requirementPath = "auth/tpm/host/a/require-attestation"
+)
+
+func TestRequireAttestationAppliesOnlyWithAttest(t *testing.T) {
+	const defaults = serverLine + "[defaults]\nrequire_attestation = \"6h\"\n" + serverHostLines
+	f := mustParse(t, defaults+"[host.a]\n"+attestedLines+"[host.b]\nnginx = [\"b.test\"]\n")
+	if a, b := f.Find("a"), f.Find("b"); a.RequireAttestation != On || a.AttestationLimit.Hours() != 6 || b.RequireAttestation != Unset {
+		t.Errorf("got %+v and %+v", a, b)
+	}
+	for lines, want := range map[string]string{
+		pullAgentLine + "require_attestation = true\n":      "has require_attestation but not attest",
+		attestedLines + "require_attestation = \"soon\"\n":  "invalid value for require_attestation",
+		attestedLines + "require_attestation = \"0s\"\n":    "invalid value for require_attestation",
+		attestedLines + "require_attestation = \"500ms\"\n": "invalid value for require_attestation",
+		attestedLines + "require_attestation = 2\n":         "invalid value for require_attestation",
+	} {
+		if _, err := Parse("fleet.toml", []byte(oneHostFile+lines+serverHostLines)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v", lines, err)
+		}
+	}
+}

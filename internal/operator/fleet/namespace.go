@@ -61,12 +61,3 @@ func (n *Namespace) CheckVariable(variable string) error {
 	}
 	return problems.Err(n.File)
 }
-
-// checkNamespace verifies that the file's namespace is the one that this OpenBao publishes for hosts.
-func (c *comparison) checkNamespace() {
-	c.diff.Namespace = c.observed.Namespace
-	if n := c.fleet.Namespace; n != nil && !joindoc.SameNamespace(n.Name, c.observed.Namespace) {
-		c.Add(n.Line, "correct namespace in the fleet file, or point BAO_ADDR at that fleet's server",
-			"namespace %q does not match the fleet at BAO_ADDR, whose hosts use %s", n.Name, joindoc.DescribeNamespace(c.observed.Namespace))
-	}
-}

@@ -257,3 +257,7 @@ func TestInvalidSSHUserDoesNotBlameValidAddress(t *testing.T) {
 		t.Errorf("want only the error about ssh_user, got:\n%s", message)
 	}
 }
+
+func testTPMID(digit string) string { return "sha256-" + strings.Repeat(digit, 64) }
+
+const oneHostFile = serverLine + "[host.a]\nnginx = [\"a.test\"]\n"

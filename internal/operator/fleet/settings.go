@@ -157,3 +157,12 @@ func withSettings(tables string, set settings.Set) (string, error) {
 
 // HasProfile reports whether the file defines a profile that the host uses.
 func (h *Host) HasProfile(name string) bool { return len(h.Settings.Of(settings.Profile, name)) > 0 }
+
+// ResolveSettings returns the configuration of a host that has only the given settings and profiles.
+func ResolveSettings(set settings.Set, profiles []string) (*config.Config, error) {
+	text, err := withSettings(emptyTables(set, profiles), set)
+	if err != nil {
+		return nil, err
+	}
+	return config.ParseElsewhere(text)
+}

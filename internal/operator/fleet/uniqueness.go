@@ -4,6 +4,7 @@ package fleet
 
 import (
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/attest"
 )
@@ -45,4 +46,18 @@ func (p *parser) checkUniqueness() {
 // IsShared reports whether several hosts may have name in their certificates.
 func (f *Fleet) IsShared(name string) bool {
 	return IsLoopback(name) || slices.Contains(f.Shared, name)
+}
+
+// Claim is a DNS name or IP address combined with one key usage (server or client). A claim belongs
+// to a single host unless the name is shared.
+type Claim struct{ Usage, Name string }
+
+// Claims returns a claim for every combination of usage and name.
+func Claims(usages, names []string) (claims []Claim) {
+	for _, name := range names {
+		for _, usage := range usages {
+			claims = append(claims, Claim{usage, strings.ToLower(name)})
+		}
+	}
+	return claims
 }

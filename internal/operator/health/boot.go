@@ -6,8 +6,8 @@ import (
 	"cmp"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -48,7 +48,7 @@ func (c *checker) hasBootPolicy(h *host) bool {
 func (c *checker) checkBootPolicy(h *host) {
 	wanted := h.WantedBoot(c.File)
 	path := c.HostPath(h.Name)
-	plan := fleet.PlanBoot(path, wanted, h.Host.Host, nil)
+	plan := planner.PlanBoot(path, wanted, h.Host.Host, nil)
 	if plan.Obstacle == "" {
 		if len(plan.Changes) > 0 && c.File.Find(h.Name) == wanted {
 			c.add(Warning, StepLogin, h.Name, "The host's boot policy differs from %s.", c.File.File).withCommand(applyCommand)
@@ -57,7 +57,7 @@ func (c *checker) checkBootPolicy(h *host) {
 	}
 	for _, b := range c.bootsOf(h) {
 		if b.Role == c.current.Role {
-			plan = fleet.PlanBoot(path, wanted, h.Host.Host, b)
+			plan = planner.PlanBoot(path, wanted, h.Host.Host, b)
 		}
 	}
 	if len(plan.Changes) > 0 && (plan.Obstacle == "" || plan.NeedsLogin) {

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
@@ -58,7 +59,7 @@ type checker struct {
 	hosts           []*host
 	documents       []*document
 	policies        map[string]string // policy text keyed by host name; nil if it could not be read
-	rootChecks      map[string]fleet.RootCheck
+	rootChecks      map[string]planner.RootCheck
 	restoreEvidence []*host // hosts whose reports suggest a restore from a snapshot
 }
 

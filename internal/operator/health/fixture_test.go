@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -110,7 +111,7 @@ func (f *fixture) useOlderDocument() {
 
 func (f *fixture) trustForeignRoot() {
 	root := newChain(f.t, "foreign")[1]
-	f.KnownRoots = fleet.RootDigests(&f.Fleet.Value.Document)
+	f.KnownRoots = planner.RootDigests(&f.Fleet.Value.Document)
 	f.web.Report.Roots = append(f.web.Report.Roots, x509util.Fingerprint(root))
 }
 

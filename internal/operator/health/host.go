@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -129,19 +130,19 @@ func (c *checker) checkRecord(h *host) {
 func (c *checker) checkRoots(h *host) {
 	for _, mount := range c.MountsOf(h.Host) {
 		state, root := c.rootChecks[mount].Compare(&h.Report.Report)
-		if state == fleet.RootsAhead && !slices.Contains(c.current.Mounts(), mount) {
+		if state == planner.RootsAhead && !slices.Contains(c.current.Mounts(), mount) {
 			// The fleet no longer uses this mount, and joining again moves the host to the current
 			// mount.
-			state = fleet.RootsBehind
+			state = planner.RootsBehind
 		}
 		switch state {
-		case fleet.RootsBehind:
+		case planner.RootsBehind:
 			c.add(Problem, StepInstall, h.Name, "The host does not trust the root %q, under which %s issues certificates.", root.Subject.CommonName, mount).withCommand(applyCommand)
-		case fleet.RootsAhead:
+		case planner.RootsAhead:
 			c.restoreEvidence = append(c.restoreEvidence, h)
 			c.add(Problem, StepInstall, h.Name, "The host has retired the root %q, under which %s issues certificates. Was OpenBao restored from a backup?", root.Subject.CommonName, mount).
-				withHint("Trust the fleet's roots again only if none of their keys was stolen.").withCommand(fleet.TrustRootCommand(&c.current.Document))
-		case fleet.RootsMatch:
+				withHint("Trust the fleet's roots again only if none of their keys was stolen.").withCommand(planner.TrustRootCommand(&c.current.Document))
+		case planner.RootsMatch:
 		}
 	}
 }
@@ -218,6 +219,6 @@ func (c *checker) checkAlarms(h *host) {
 // it for every host.
 func (c *checker) noteRestore() {
 	if len(c.restoreEvidence) > 0 {
-		c.addGlobalFinding(Warning, StepInstall, c.restoreEvidence, "OpenBao seems to have been restored from an older snapshot.").withHint(fleet.RestoreWarning)
+		c.addGlobalFinding(Warning, StepInstall, c.restoreEvidence, "OpenBao seems to have been restored from an older snapshot.").withHint(planner.RestoreWarning)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -39,7 +39,7 @@ func (c *checker) checkIssuers() {
 			hostsByMount[mount] = append(hostsByMount[mount], h)
 		}
 	}
-	c.rootChecks = map[string]fleet.RootCheck{}
+	c.rootChecks = map[string]planner.RootCheck{}
 	for _, mount := range slices.Sorted(maps.Keys(hostsByMount)) {
 		chain := c.checkIssuer(mount, hostsByMount[mount])
 		if chain == nil {
@@ -48,14 +48,14 @@ func (c *checker) checkIssuers() {
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
 			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(lists.Filter(chain, x509util.IsSelfSignedCA)))}
-			c.rootChecks[mount] = fleet.NewRootCheck(roots, chain, c.current.Digest, c.KnownRoots)
+			c.rootChecks[mount] = planner.NewRootCheck(roots, chain, c.current.Digest, c.KnownRoots)
 			continue
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s does not chain to a root that hosts trust.", mount).
 				withHint(capitalize(setup.RootMismatchHint(mount)))
 		}
-		c.rootChecks[mount] = fleet.NewRootCheck(*published[mount], chain, c.current.Digest, c.KnownRoots)
+		c.rootChecks[mount] = planner.NewRootCheck(*published[mount], chain, c.current.Digest, c.KnownRoots)
 	}
 	c.checkForeignRoots()
 }
@@ -66,7 +66,7 @@ func (c *checker) checkForeignRoots() {
 	if c.current.Digest == "" { // groupHosts reports this for the whole fleet
 		return
 	}
-	known := slices.Concat(c.KnownRoots, fleet.RootDigests(slices.Collect(maps.Values(c.Documents))...))
+	known := slices.Concat(c.KnownRoots, planner.RootDigests(slices.Collect(maps.Values(c.Documents))...))
 	for _, h := range c.hosts {
 		for _, digest := range setup.ForeignRoots(h.Host.Host, known) {
 			if slices.Contains(c.SecondCARoots[h.Name], digest) {

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
@@ -25,7 +26,7 @@ func (c *checker) checkRoles(h *host) {
 	for _, reported := range h.Report.Certificates {
 		cert := h.Certificate(reported.Name)
 		if cert == nil {
-			mount := fleet.MountOf(h.joinDoc, reported.Name)
+			mount := planner.MountOf(h.joinDoc, reported.Name)
 			if slices.Contains(c.Mounts, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
 					withHint("If the certificate is no longer needed, add --prune to remove it from the host.").withCommand(applyCommand)

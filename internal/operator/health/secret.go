@@ -6,6 +6,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -46,7 +47,7 @@ func (c *checker) checkKV(hosts []*host) bool {
 func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 	own := fleet.HostSecretPath(h.Name, name)
 	shared := fleet.SharedSecretPath(name)
-	reported := fleet.ReportedSecret(h.LastReport(), name)
+	reported := planner.ReportedSecret(h.LastReport(), name)
 	switch code := condition.OfSecret(reported, !hasValue[own] && !hasValue[shared]); {
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
@@ -33,7 +34,7 @@ func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 	policies := openbao.ParallelMap(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, record := range hosts {
 		h := inv.importHost(record, addGrantedRoles(bao, policies[i], rolesByHost[record.Name]), policies[i], defaults)
-		h.Secrets = fleet.SecretsInPolicy(policies[i], h.Name)
+		h.Secrets = planner.SecretsInPolicy(policies[i], h.Name)
 		h.Quarantine = h.Names["tenant"] != nil && policies[i].AllowsWrite(quarantine.Path(bao.AuthPath))
 		if r := record.LastReport(); r != nil && len(r.SystemRoots) > 0 {
 			trust := "true"
@@ -119,7 +120,7 @@ func (inv *Inventory) importRole(h *Host, role *pkirole.Role, policy openbao.Rul
 		inv.warnf("%s: %s allows %s, but a fleet file can list only exact names", h.Name, role.Path(), strings.Join(broadGrants, ", "))
 	}
 	programs := programsForRole(role)
-	if role.Host() == h.Name && program.CheckName(role.Program()) == nil && fleet.GrantsRole(policy, role.Path()) {
+	if role.Host() == h.Name && program.CheckName(role.Program()) == nil && planner.GrantsRole(policy, role.Path()) {
 		programs = map[string]string{"": role.Program()} // includes custom profiles
 	}
 	if !role.Server && len(programs) == 0 {

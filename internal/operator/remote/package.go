@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -212,7 +213,7 @@ var ErrNoAgent = errors.New("omen-agent is not installed")
 func (c *Client) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from string, err error) {
 	runner := c.runnerFor(h)
 	p, agent, err := c.choosePackage(ctx, runner)
-	order, known := fleet.CompareVersions(agent.version, c.Packages[0].Version)
+	order, known := planner.CompareVersions(agent.version, c.Packages[0].Version)
 	applyCommand := termsafe.Command("omen", "apply", h.Name, "--package", c.Packages[0].File)
 	switch {
 	case err != nil && !errors.Is(err, errNoPackage):
@@ -253,7 +254,7 @@ func (c *Client) checkUpgraded(ctx context.Context, runner *hostRunner, p *Packa
 	if err != nil {
 		return err
 	}
-	order, known := fleet.CompareVersions(agent.version, p.Version)
+	order, known := planner.CompareVersions(agent.version, p.Version)
 	if known && order == 0 {
 		return nil
 	}

@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
@@ -127,7 +128,7 @@ var certificateNamePattern = regexp.MustCompile(`^[a-z0-9-]{1,63}$`)
 func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) (served []InstalledCertificate, alreadyJoined bool, err error) {
 	runner := c.runnerFor(h)
 	var input io.ReadSeeker
-	if slices.Contains(joinCommand, fleet.SettingsFlag) {
+	if slices.Contains(joinCommand, planner.SettingsFlag) {
 		input = strings.NewReader(h.Settings.String())
 	}
 	// omen-agent accepts no flag between two profiles.

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
@@ -23,7 +24,7 @@ import (
 
 // prepare upgrades omen-agent on a machine if needed. If the machine is going to join or renew,
 // prepare also reads and checks the identity of its TPM.
-func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
+func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
 	runsJoin := d.RunsJoin || len(d.Renewals) > 0
 	if runsJoin || d.Upgrade != nil {
 		if err := a.checkNamespace(bao.Context(), h, d, r); err != nil {
@@ -36,7 +37,7 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff,
 			return err
 		}
 		if from != "" {
-			r.Upgraded = &fleet.Upgrade{From: from, To: d.Upgrade.To}
+			r.Upgraded = &planner.Upgrade{From: from, To: d.Upgrade.To}
 		}
 	}
 	if !runsJoin {
@@ -73,7 +74,7 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 
 // runAgent makes omen-agent on a machine join, renew or send a report, as the diff requires. The
 // host's roles and policy must already be in OpenBao.
-func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) (err error) {
+func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
 	switch {
 	case d.New && h.TPM == "":
 		r.Served, err = a.enrol(bao, h, d, r.TPM)
@@ -111,7 +112,7 @@ func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff
 // rejoin runs the join command on an enrolled machine, which also renews the certificates in d.Renewals.
 // If there are none, it requests a report to find out whether the services present the installed
 // certificates.
-func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, r *Result) ([]remote.InstalledCertificate, error) {
+func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) ([]remote.InstalledCertificate, error) {
 	served, err := a.joinAgain(bao.Context(), h, d, r)
 	if err == nil && slices.Contains(a.Options.NamedHosts, h.Name) {
 		served, err = a.repairServices(bao.Context(), h, d, r, served)
@@ -132,7 +133,7 @@ func (a *applier) rejoin(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, 
 }
 
 // joinAgain runs the join command. It starts a stopped omen-agent only if the operator has named the host.
-func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result) (served []remote.InstalledCertificate, err error) {
+func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *planner.HostDiff, r *Result) (served []remote.InstalledCertificate, err error) {
 	isNamed := slices.Contains(a.Options.NamedHosts, h.Name)
 	isPaused := false
 	if !isNamed && a.observed.Hosts[cmp.Or(d.PreviousName, h.Name)].HasLoggedIn() {
@@ -167,7 +168,7 @@ func renewFlags(certificates []string) (flags []string) {
 }
 
 // joinOldAgent joins without the flags that an earlier omen-agent lacks, and renews in a second step.
-func (a *applier) joinOldAgent(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result, flags []string) ([]remote.InstalledCertificate, error) {
+func (a *applier) joinOldAgent(ctx context.Context, h *fleet.Host, d *planner.HostDiff, r *Result, flags []string) ([]remote.InstalledCertificate, error) {
 	command := slices.Concat(a.joinCommand, d.NegatedArgs)
 	served, alreadyJoined, err := a.Runner.Join(ctx, h, slices.Concat(command, flags))
 	if errors.Is(err, remote.ErrUnknownFlag) && len(h.Settings) == 0 {
@@ -177,7 +178,7 @@ func (a *applier) joinOldAgent(ctx context.Context, h *fleet.Host, d *fleet.Host
 		}
 		served, alreadyJoined, err = a.Runner.Join(ctx, h, command)
 	}
-	hasRenewedAll := !alreadyJoined && !slices.Contains(flags, fleet.SettingsFlag)
+	hasRenewedAll := !alreadyJoined && !slices.Contains(flags, planner.SettingsFlag)
 	if err != nil || hasRenewedAll || len(d.Renewals) == 0 {
 		return served, err
 	}

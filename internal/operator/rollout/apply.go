@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -36,7 +37,7 @@ type AgentRunner interface {
 // Rollout holds the fleet file and the options for [Apply].
 type Rollout struct {
 	Fleet     *fleet.Fleet
-	Options   fleet.Options
+	Options   planner.Options
 	OnlyHosts []string    // names of the hosts to change; empty means all
 	Runner    AgentRunner // may be nil if Options.NoSSH is set
 	// OnResult is called when a host is finished. Calls are never concurrent.
@@ -56,7 +57,7 @@ type Rollout struct {
 
 // Progress reports that [Apply] has started or finished one host.
 type Progress struct {
-	Diff     *fleet.HostDiff
+	Diff     *planner.HostDiff
 	Result   *Result       // nil if the host has just started
 	Elapsed  time.Duration // time spent on this host
 	Finished int           // number of hosts that have finished, including those that failed
@@ -69,10 +70,10 @@ type Result struct {
 	TPM    attest.TPMID                  `json:"tpm_id,omitempty"`
 	Served []remote.InstalledCertificate `json:"served,omitempty"`
 	// ManualJoinArgs are the arguments of the join command that the operator must run on the host.
-	ManualJoinArgs []string       `json:"joins,omitempty"`
-	Upgraded       *fleet.Upgrade `json:"upgraded,omitempty"`
-	Boot           []string       `json:"boot,omitempty"` // describes a boot policy that took effect after a login
-	Notes          []string       `json:"notes,omitempty"`
+	ManualJoinArgs []string         `json:"joins,omitempty"`
+	Upgraded       *planner.Upgrade `json:"upgraded,omitempty"`
+	Boot           []string         `json:"boot,omitempty"` // describes a boot policy that took effect after a login
+	Notes          []string         `json:"notes,omitempty"`
 	// RenewalPending is set if the host's names have changed in OpenBao, but the host has not
 	// renewed its certificates yet.
 	RenewalPending bool     `json:"later,omitempty"`
@@ -104,26 +105,26 @@ func (e *Error) Unwrap() []error { return e.Errors }
 // Apply plans the changes that make OpenBao match a fleet file. The plan also runs the necessary
 // joins and renewals over SSH. Apply never removes a host, and a failure on one host does not stop
 // the other hosts, except for Keylime agents that depend on it.
-func Apply(bao *openbao.Client, r Rollout) (*plan.Plan, *fleet.Diff) {
+func Apply(bao *openbao.Client, r Rollout) (*plan.Plan, *planner.Diff) {
 	observed, diff := r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts})
 	return r.newPlan(bao, observed, diff), diff
 }
 
 // Preview is like [Apply], but also returns the differences: the diff without the actions that are planned
 // only because the operator has named a host.
-func Preview(bao *openbao.Client, r Rollout) (p *plan.Plan, diff, differences *fleet.Diff) {
+func Preview(bao *openbao.Client, r Rollout) (p *plan.Plan, diff, differences *planner.Diff) {
 	observed, diff := r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts})
 	p = r.newPlan(bao, observed, diff)
 	if len(r.Options.NamedHosts) == 0 {
 		return p, diff, diff
 	}
 	r.Options.NamedHosts = nil
-	differences, err := fleet.Compare(r.Fleet, observed, r.Options)
+	differences, err := planner.Compare(r.Fleet, observed, r.Options)
 	bao.Fail(err)
 	return p, diff, differences
 }
 
-func (r Rollout) newPlan(bao *openbao.Client, observed *fleet.Observed, diff *fleet.Diff) *plan.Plan {
+func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *planner.Diff) *plan.Plan {
 	p := &plan.Plan{Bao: bao, Lock: &observed.Lock, LockTTL: 5 * time.Minute}
 	planned := plan.ShellCommands(diff.Changes())
 	if p.Err() != nil || diff.Empty() && len(diff.Migrations()) == 0 {
@@ -148,7 +149,7 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *fleet.Observed, diff *fl
 	return p
 }
 
-func describeTask(d *fleet.HostDiff) string {
+func describeTask(d *planner.HostDiff) string {
 	switch {
 	case d.RunsJoin:
 		return "join"
@@ -162,21 +163,21 @@ func describeTask(d *fleet.HostDiff) string {
 
 // checkPlugin records an error if a host's omen-agent would be upgraded to a version that is newer
 // than the plugin.
-func checkPlugin(bao *openbao.Client, diff *fleet.Diff) {
+func checkPlugin(bao *openbao.Client, diff *planner.Diff) {
 	for _, d := range diff.Hosts {
 		if d.Upgrade == nil || d.New {
 			continue
 		}
-		if order, _ := fleet.CompareVersions(bao.PluginVersion, d.Upgrade.To); order < 0 {
+		if order, _ := planner.CompareVersions(bao.PluginVersion, d.Upgrade.To); order < 0 {
 			bao.Failf("upgrade the plugin first: install its package on every node, then run omen init", "the plugin is version %s, which is older than omen-agent %s", bao.PluginVersion, d.Upgrade.To)
 		}
 	}
 }
 
 // compare reads the state of OpenBao and compares it with the fleet file.
-func (r Rollout) compare(bao *openbao.Client, q snapshot.PlanQuery) (*fleet.Observed, *fleet.Diff) {
+func (r Rollout) compare(bao *openbao.Client, q snapshot.PlanQuery) (*planner.Observed, *planner.Diff) {
 	observed := snapshot.ForPlan(bao, r.Fleet, q)
-	diff, err := fleet.Compare(r.Fleet, observed, r.Options)
+	diff, err := planner.Compare(r.Fleet, observed, r.Options)
 	bao.Fail(err)
 	// Moving a name between hosts requires changing all hosts in the right order, so a partial rollout
 	// cannot do it.

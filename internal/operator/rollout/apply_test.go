@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
@@ -88,7 +89,7 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 			for request, response := range tc.responses {
 				r.Set(request, response)
 			}
-			p, _ := Apply(r.Client, Rollout{Fleet: mustParse(t, tc.file), OnlyHosts: tc.only, Options: fleet.Options{Version: tc.version}, Runner: r})
+			p, _ := Apply(r.Client, Rollout{Fleet: mustParse(t, tc.file), OnlyHosts: tc.only, Options: planner.Options{Version: tc.version}, Runner: r})
 			got := strings.Join(p.Commands(), "\n")
 			if p.Err() != nil {
 				got = p.Err().Error()

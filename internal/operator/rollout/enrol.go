@@ -16,13 +16,14 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 )
 
 // enrol admits a new machine's TPM and runs the join command. It undoes the admission unless that
 // TPM has logged in by the end of the join, because the machine could have reported another
 // machine's TPM ID.
-func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, d *fleet.HostDiff, id attest.TPMID) ([]remote.InstalledCertificate, error) {
+func (a *applier) enrol(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, id attest.TPMID) ([]remote.InstalledCertificate, error) {
 	undo, err := a.admit(bao, h.Name, id)
 	if err != nil {
 		return nil, err

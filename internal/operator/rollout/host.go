@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -25,7 +26,7 @@ const maxParallelHosts = 8
 // applier executes the plan of [Apply] while the fleet lock is held.
 type applier struct {
 	Rollout
-	observed    *fleet.Observed
+	observed    *planner.Observed
 	joinCommand []string // join command without host-specific arguments
 
 	finishedHosts, totalHosts int
@@ -37,7 +38,7 @@ type applier struct {
 // run applies the diff. It first removes each moved DNS name or IP address from its previous host,
 // so that two hosts are never allowed the same name. All other withdrawals follow before any host is
 // contacted, so that no host can delay them.
-func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
+func (a *applier) run(bao *openbao.Client, diff *planner.Diff) error {
 	if len(diff.SSHHosts()) > 0 {
 		a.joinCommand = a.baseJoinCommand(bao)
 	}
@@ -59,7 +60,7 @@ func (a *applier) run(bao *openbao.Client, diff *fleet.Diff) error {
 
 // applyConcurrently applies the changes of up to maxParallelHosts hosts at a time. It records an
 // error if OpenBao becomes unreachable.
-func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*fleet.HostDiff) (results []*Result) {
+func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*planner.HostDiff) (results []*Result) {
 	var mu sync.Mutex
 	var group errgroup.Group
 	group.SetLimit(maxParallelHosts)
@@ -121,7 +122,7 @@ func CollectErrors(results []*Result) error {
 // checkKeylimeServers returns an error if a host's Keylime agent is about to be reconfigured,
 // although a Keylime server has failed. The server may still use its old CA, and would then stop
 // attesting that agent.
-func (a *applier) checkKeylimeServers(h *fleet.Host, d *fleet.HostDiff) error {
+func (a *applier) checkKeylimeServers(h *fleet.Host, d *planner.HostDiff) error {
 	hasAgent := h.Runs("agent") || h.PushAgent
 	if a.failedServer == "" || !hasAgent || !d.RunsJoin && len(d.AttestChanges) == 0 {
 		return nil
@@ -132,7 +133,7 @@ func (a *applier) checkKeylimeServers(h *fleet.Host, d *fleet.HostDiff) error {
 // applyHost applies the changes of one host in order. It stops at the first failure, so a host's
 // record is never written without its PKI roles. It grants nothing if the host must join over SSH
 // and the prepare step fails.
-func (a *applier) applyHost(bao *openbao.Client, d *fleet.HostDiff, r *Result) (err error) {
+func (a *applier) applyHost(bao *openbao.Client, d *planner.HostDiff, r *Result) (err error) {
 	h := a.Fleet.Find(d.Host)
 	if err := a.withdrawalErrs[d.Host]; err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/signedboot"
@@ -26,8 +27,8 @@ type testRun struct {
 	*baostub.Stub
 	applier *applier
 	host    *fleet.Host
-	diff    *fleet.HostDiff
-	all     *fleet.Diff
+	diff    *planner.HostDiff
+	all     *planner.Diff
 
 	identity               remote.Identity
 	joinedDocument         string
@@ -93,17 +94,17 @@ func newTestRun(t *testing.T) *testRun {
 	t.Helper()
 	r := &testRun{Stub: baostub.Start(t), identity: remote.Identity{TPM: webTPM}, failures: map[string]error{}}
 	file := mustParse(t, "[host.web]\nnginx = [\"web.test\"]\n")
-	observed := fleet.NewObserved(openbao.Fleet{Document: joindoc.Document{AuthPath: "auth/tpm", Role: "omen"}})
+	observed := planner.NewObserved(openbao.Fleet{Document: joindoc.Document{AuthPath: "auth/tpm", Role: "omen"}})
 	observed.Hosts["web"] = openbao.Host{TPMIDs: []attest.TPMID{webTPM}, AKName: "00"}
 	r.applier = &applier{Rollout: Rollout{Fleet: file, Runner: r, OnResult: func(*Result) {}}, observed: observed, joinCommand: []string{"join"}}
 	r.host = file.Hosts[0]
-	r.diff = &fleet.HostDiff{
+	r.diff = &planner.HostDiff{
 		Host: "web", SSH: "root@web", RunsJoin: true,
 		Changes:       []openbao.Change{openbao.Write("grant", nil)},
 		AfterJoin:     openbao.Write("joined", nil),
 		AttestChanges: []openbao.Change{openbao.Write("attest", nil)},
 	}
-	r.all = &fleet.Diff{Hosts: []*fleet.HostDiff{r.diff}}
+	r.all = &planner.Diff{Hosts: []*planner.HostDiff{r.diff}}
 	return r
 }
 
@@ -154,7 +155,7 @@ func TestApplyHostStopsAtFirstFailure(t *testing.T) {
 		"failed host gains no names": {func(r *testRun) {
 			r.fail("identify")
 			r.diff.Removals = []string{"apache"}
-			r.diff.AddedNames = []fleet.CertificateNames{{}}
+			r.diff.AddedNames = []planner.CertificateNames{{}}
 		}, "identify failed", "PUT"},
 	}.run(t, func(r *testRun) { r.diff.Retirements = []openbao.Change{openbao.Delete("old-role")} })
 }
@@ -190,7 +191,7 @@ func TestApplyHostUpgradesBeforeJoining(t *testing.T) {
 			r.failures["upgrade"] = remote.ErrManualJoin
 			r.diff.RunsJoin = false
 		}, "PUT grant", "PUT joined"},
-	}.run(t, func(r *testRun) { r.diff.Upgrade = &fleet.Upgrade{To: "0.3.0"} })
+	}.run(t, func(r *testRun) { r.diff.Upgrade = &planner.Upgrade{To: "0.3.0"} })
 }
 
 func TestApplyHostStartsStoppedAgentOnlyIfNamed(t *testing.T) {
@@ -228,7 +229,7 @@ func TestApplyHostRenewsOnlyIfJoinDidNot(t *testing.T) {
 		"renewal fails":        {func(r *testRun) { r.fail("renew") }, "renew failed", "[renew][join]"},
 		"join changed settings": {func(r *testRun) {
 			r.alreadyJoined = false
-			r.diff.JoinFlags = []string{fleet.SettingsFlag}
+			r.diff.JoinFlags = []string{planner.SettingsFlag}
 		}, "[renew]", ""},
 	}.run(t, func(r *testRun) {
 		r.failures["join --renew=nginx"] = remote.ErrUnknownFlag
@@ -322,7 +323,7 @@ func TestRunGrantsNothingAfterEarlierStepFails(t *testing.T) {
 		r.diff.SSH = ""
 		r.diff.NameReleases = []openbao.Change{openbao.Write("release", nil)}
 		r.all.ReportRuleChanges = map[string]openbao.Change{"web": openbao.Write("migrate", nil)}
-		r.all.Hosts = append(r.all.Hosts, &fleet.HostDiff{Host: "server", Changes: []openbao.Change{openbao.Write("registrar", nil)}})
+		r.all.Hosts = append(r.all.Hosts, &planner.HostDiff{Host: "server", Changes: []openbao.Change{openbao.Write("registrar", nil)}})
 		r.Set("PUT "+failing, baostub.Broken())
 		baostub.CheckText(t, fmt.Sprint(r.applier.run(r.Client, r.all)), want, "")
 		if strings.Contains(r.Written(), "PUT grant") != (failing == "nothing") {

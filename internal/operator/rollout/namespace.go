@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
@@ -20,7 +21,7 @@ var errOtherNamespace = errors.New("refusing to move the host")
 
 // checkNamespace refuses a machine that has joined another namespace, unless the operator has named the
 // host and given --force. For such a move, it adds the flag that omen-agent requires to d.JoinFlags.
-func (a *applier) checkNamespace(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result) error {
+func (a *applier) checkNamespace(ctx context.Context, h *fleet.Host, d *planner.HostDiff, r *Result) error {
 	text, err := a.Runner.JoinedDocument(ctx, h)
 	if err != nil || len(text) == 0 {
 		return err

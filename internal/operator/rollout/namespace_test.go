@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 )
 
 func (r *testRun) JoinedDocument(context.Context, *fleet.Host) ([]byte, error) {
@@ -23,7 +24,7 @@ func TestApplyHostMovesNamespaceOnlyIfNamedAndForced(t *testing.T) {
 		"only named":     {nameHost, refused, "PUT"},
 		"only forced":    {force, refused, "PUT"},
 		"new host":       {isNew, refused, "PUT"},
-		"upgrade":        {func(r *testRun) { r.diff.Upgrade = new(fleet.Upgrade) }, refused, "[upgrade]"},
+		"upgrade":        {func(r *testRun) { r.diff.Upgrade = new(planner.Upgrade) }, refused, "[upgrade]"},
 		"unreadable":     {func(r *testRun) { r.fail("document") }, "document failed", "PUT"},
 		"same namespace": {func(r *testRun) { r.applier.observed.Namespace = "staging" }, "[join]", ""},
 		"renewal": {func(r *testRun) {

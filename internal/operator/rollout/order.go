@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"slices"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // withdraw applies the withdrawals of all hosts. A failure stops only the host that it concerns.
-func (a *applier) withdraw(bao *openbao.Client, hosts []*fleet.HostDiff) {
-	errs := openbao.ParallelMap(hosts, func(d *fleet.HostDiff) error {
+func (a *applier) withdraw(bao *openbao.Client, hosts []*planner.HostDiff) {
+	errs := openbao.ParallelMap(hosts, func(d *planner.HostDiff) error {
 		_, err := plan.ApplyAll(bao.Child(), d.Withdrawals...)
 		return err
 	})
@@ -26,7 +26,7 @@ func (a *applier) withdraw(bao *openbao.Client, hosts []*fleet.HostDiff) {
 }
 
 // applyHosts applies the changes of all hosts, in waves.
-func (a *applier) applyHosts(bao *openbao.Client, pending []*fleet.HostDiff) error {
+func (a *applier) applyHosts(bao *openbao.Client, pending []*planner.HostDiff) error {
 	a.totalHosts = len(pending)
 	var results []*Result
 	for len(pending) > 0 {
@@ -48,14 +48,14 @@ func (a *applier) applyHosts(bao *openbao.Client, pending []*fleet.HostDiff) err
 // nextWave returns the hosts that wait for no other host. A host that gives up a name waits for the host
 // that gains it. Keylime's servers go first, because a Keylime agent starts only if its registrar is
 // listening.
-func (a *applier) nextWave(pending []*fleet.HostDiff) []*fleet.HostDiff {
-	isServer := func(d *fleet.HostDiff) bool { return a.isKeylimeServer(d.Host) }
+func (a *applier) nextWave(pending []*planner.HostDiff) []*planner.HostDiff {
+	isServer := func(d *planner.HostDiff) bool { return a.isKeylimeServer(d.Host) }
 	hasPendingServer := slices.ContainsFunc(pending, isServer)
-	wave := lists.Filter(pending, func(d *fleet.HostDiff) bool {
+	wave := lists.Filter(pending, func(d *planner.HostDiff) bool {
 		h := a.Fleet.Find(d.Host)
 		waitsForServer := hasPendingServer && !isServer(d) && (h.Runs("agent") || h.PushAgent)
-		return !waitsForServer && !slices.ContainsFunc(d.Handovers, func(handover fleet.Handover) bool {
-			return slices.ContainsFunc(pending, func(other *fleet.HostDiff) bool { return other.Host == handover.To })
+		return !waitsForServer && !slices.ContainsFunc(d.Handovers, func(handover planner.Handover) bool {
+			return slices.ContainsFunc(pending, func(other *planner.HostDiff) bool { return other.Host == handover.To })
 		})
 	})
 	if len(wave) == 0 { // hosts swap names
@@ -75,7 +75,7 @@ func (a *applier) isKeylimeServer(host string) bool {
 func (r *Result) isUpdated() bool { return r.Err == nil && r.SSHError == "" && !r.HeldBack }
 
 // holdBack reports whether a host must stay as it is, because it serves a name that its new host does not.
-func (a *applier) holdBack(d *fleet.HostDiff, r *Result) bool {
+func (a *applier) holdBack(d *planner.HostDiff, r *Result) bool {
 	for _, handover := range d.Handovers {
 		if slices.Contains(a.unchangedHosts, handover.To) {
 			r.HeldBack = true

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/testutil/baostub"
 )
@@ -40,14 +40,14 @@ func TestOldHostKeepsNameUntilNewHostSucceeds(t *testing.T) {
 	for _, failure := range []error{nil, errors.New("failed"), remote.ErrManualJoin} {
 		r := newTestRun(t)
 		r.applier.Fleet = mustParse(t, "[host.web]\nnginx = 'web.test'\n[host.old]\nnginx = 'old.test'")
-		old := &fleet.HostDiff{Host: "old", Changes: []openbao.Change{openbao.Write("old", nil)}, Handovers: []fleet.Handover{{Name: "web.test", To: "web"}}}
-		r.all.Hosts = []*fleet.HostDiff{old, r.diff}
+		old := &planner.HostDiff{Host: "old", Changes: []openbao.Change{openbao.Write("old", nil)}, Handovers: []planner.Handover{{Name: "web.test", To: "web"}}}
+		r.all.Hosts = []*planner.HostDiff{old, r.diff}
 		r.failures["identify"] = failure
 		result := r.applyAll()["old"]
 		if strings.Contains(r.Written(), "PUT old") != (failure == nil) || strings.Contains(fmt.Sprint(result.Notes), "keeps serving web.test until") == (failure == nil) {
 			t.Errorf("%v: got %+v after\n%s", failure, result, r.Written())
 		}
-		r.diff.Handovers = []fleet.Handover{{Name: "old.test", To: "old"}}
+		r.diff.Handovers = []planner.Handover{{Name: "old.test", To: "old"}}
 		if wave := r.applier.nextWave(r.all.Hosts); len(wave) != 2 {
 			t.Errorf("of two hosts that swap names, %d are applied", len(wave))
 		}

@@ -9,13 +9,14 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
 // checkSuccessors returns an error if the service of a successor has failed. omen-agent makes that check
 // itself only if it is current, and has to delete the predecessor.
-func checkSuccessors(d *fleet.HostDiff, served []remote.InstalledCertificate) error {
+func checkSuccessors(d *planner.HostDiff, served []remote.InstalledCertificate) error {
 	for _, c := range served {
 		if c.Observed.HasFailed() && slices.Contains(d.Successors, c.Certificate) {
 			return errhint.Errorf(c.Hint, "%s cannot take over its names, because its service has failed: %s",
@@ -32,7 +33,7 @@ func isNotWorking(c remote.InstalledCertificate) bool {
 
 // repairServices renews the certificates whose services have failed since the host's last report, which the
 // plan could not know. It returns the state of the certificates afterwards.
-func (a *applier) repairServices(ctx context.Context, h *fleet.Host, d *fleet.HostDiff, r *Result, served []remote.InstalledCertificate) ([]remote.InstalledCertificate, error) {
+func (a *applier) repairServices(ctx context.Context, h *fleet.Host, d *planner.HostDiff, r *Result, served []remote.InstalledCertificate) ([]remote.InstalledCertificate, error) {
 	repair := *d
 	repair.Renewals = nil
 	for _, c := range served {

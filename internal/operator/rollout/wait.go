@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -18,7 +18,7 @@ import (
 //
 // WaitForSync returns the last diff and the hosts that are still out of sync. The hints in that
 // diff include the full join command.
-func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time.Time, skipHosts []string) (_ *fleet.Diff, outOfSync []string) {
+func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline time.Time, skipHosts []string) (_ *planner.Diff, outOfSync []string) {
 	r.Options.NoSSH = true
 	r.Options.NamedHosts = nil // otherwise a failed attestation would appear as another planned reset
 	for {
@@ -40,8 +40,8 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *fleet.Diff, deadline time
 
 // addJoinHints sets the hint to the full join command for each drift that a join would fix. It
 // leaves the hints unchanged if this machine cannot reach any of OpenBao's published addresses.
-func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*fleet.Drift) {
-	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *fleet.Drift) bool { return len(drift.JoinArgs) == 0 })
+func (r Rollout) addJoinHints(bao *openbao.Client, drifts []*planner.Drift) {
+	drifts = slices.DeleteFunc(slices.Clone(drifts), func(drift *planner.Drift) bool { return len(drift.JoinArgs) == 0 })
 	if len(drifts) == 0 {
 		return
 	}

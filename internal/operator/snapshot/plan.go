@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
@@ -22,15 +23,15 @@ type PlanQuery struct {
 	SkipOtherRoles bool
 }
 
-// ForPlan reads the sections that [fleet.Compare] needs. An unreadable section stops the client, because a
+// ForPlan reads the sections that [planner.Compare] needs. An unreadable section stops the client, because a
 // plan that is built from partial facts must never run.
-func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *fleet.Observed {
+func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *planner.Observed {
 	r := newReader(bao, nil, file)
 	r.Fleet.Value = bao.Fleet() // first, so that its revision is older than everything else
 	if r.Fleet.Value.Digest == "" {
 		bao.Failf(`run "omen init"`, "this OpenBao is not set up for hosts")
 	}
-	o := fleet.NewObserved(r.Fleet.Value)
+	o := planner.NewObserved(r.Fleet.Value)
 	o.Time = r.Time
 	o.OnlyHosts = q.Hosts
 	for _, record := range bao.Hosts() { // all records, because any host may own a selected host's TPM
@@ -76,7 +77,7 @@ func namesOf(entries []*fleet.Host) (names []string) {
 	return lists.Subtract(names, "")
 }
 
-func (r *reader) fillPermissions(o *fleet.Observed, selected selection) {
+func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
 	clear(o.Roles)
 	for _, role := range selected.readRoles(r.bao, o.Mounts()) {
 		o.Roles[role.Path()] = role
@@ -85,7 +86,7 @@ func (r *reader) fillPermissions(o *fleet.Observed, selected selection) {
 }
 
 // fillBoots adds the boot verdicts on which the plan depends.
-func (r *reader) fillBoots(o *fleet.Observed, entries []*fleet.Host) {
+func (r *reader) fillBoots(o *planner.Observed, entries []*fleet.Host) {
 	hosts := map[string]*Host{} // keyed by the name in the file
 	for _, entry := range entries {
 		record, enrolled := o.RecordOf(entry)
@@ -106,7 +107,7 @@ func (r *reader) fillBoots(o *fleet.Observed, entries []*fleet.Host) {
 
 // fillCertificates adds the certificates that joined hosts report. [Host.Certificates] would not do,
 // because a host may still serve a moved name after its PKI role was deleted.
-func (r *reader) fillCertificates(o *fleet.Observed) {
+func (r *reader) fillCertificates(o *planner.Observed) {
 	var reported []report.Certificate
 	for _, h := range r.Hosts {
 		if h.Report != nil && h.Report.Document != "" {
@@ -131,7 +132,7 @@ func (r *reader) fillCertificates(o *fleet.Observed) {
 	}
 }
 
-func (r *reader) fillSecrets(o *fleet.Observed, entries []*fleet.Host) {
+func (r *reader) fillSecrets(o *planner.Observed, entries []*fleet.Host) {
 	if !slices.ContainsFunc(entries, func(h *fleet.Host) bool { return len(h.Secrets) > 0 }) {
 		return
 	}
@@ -148,7 +149,7 @@ func (r *reader) fillSecrets(o *fleet.Observed, entries []*fleet.Host) {
 
 // fillKeylime adds the Keylime records if the file uses Keylime. If no host sets the "attest" key, the
 // records are needed only for a warning, so planning continues even if the token may not read them.
-func (r *reader) fillKeylime(o *fleet.Observed) {
+func (r *reader) fillKeylime(o *planner.Observed) {
 	if !slices.ContainsFunc(r.file.Hosts, (*fleet.Host).UsesKeylime) {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/lists"
@@ -110,12 +111,12 @@ func (r *reader) readDocuments() {
 
 func (r *reader) readKnownRoots() {
 	if len(r.Documents) > 0 {
-		r.bao.IfAllowed(func(bao *openbao.Client) { r.KnownRoots = fleet.RootDigests(bao.Documents()...) })
+		r.bao.IfAllowed(func(bao *openbao.Client) { r.KnownRoots = planner.RootDigests(bao.Documents()...) })
 	}
 }
 
 func (r *reader) readSecondCARoots() {
-	known := slices.Concat(r.KnownRoots, fleet.RootDigests(slices.Collect(maps.Values(r.Documents))...))
+	known := slices.Concat(r.KnownRoots, planner.RootDigests(slices.Collect(maps.Values(r.Documents))...))
 	r.SecondCARoots = map[string][]string{}
 	for i, roots := range openbao.ParallelMap(r.Hosts, func(h *Host) []string { return setup.SecondCARoots(r.bao, h.Host, known) }) {
 		r.SecondCARoots[r.Hosts[i].Name] = roots
@@ -154,7 +155,7 @@ func (r *reader) readIdentities() {
 }
 
 func (r *reader) needsBootExplained(h *Host) bool {
-	return h.HasBootAdvice() || len(h.BootExemptions) > 0 || fleet.PlanBoot(r.HostPath(h.Name), h.WantedBoot(r.file), h.Host, nil).Obstacle != ""
+	return h.HasBootAdvice() || len(h.BootExemptions) > 0 || planner.PlanBoot(r.HostPath(h.Name), h.WantedBoot(r.file), h.Host, nil).Obstacle != ""
 }
 
 func (r *reader) readBoots(hosts []*Host) {

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/lists"
 )
@@ -104,7 +105,7 @@ func (s *Snapshot) MountsOf(h *Host) (mounts []string) {
 	}
 	for _, reported := range h.Report.Certificates {
 		if h.Certificate(reported.Name) == nil {
-			mounts = lists.Union(mounts, fleet.MountOf(document, reported.Name))
+			mounts = lists.Union(mounts, planner.MountOf(document, reported.Name))
 		}
 	}
 	return mounts

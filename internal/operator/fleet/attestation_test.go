@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package fleet
+
+import (
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+func TestViolationHintDependsOnPolicyKind(t *testing.T) {
+	for reason, want := range map[string]string{
+		"invalid quote, ima.validation.ima-ng.not_in_allowlist": "omen runtime-policy check base web",
+		"invalid quote, pcr_validation.invalid_pcr_15":          violationLogCommand(),
+	} {
+		e := attestationExplainer{host: "web"}
+		e.Status = keylimestate.Status{Reason: reason, Findings: keylimestate.Findings{Violation: true, Policy: "base"}}
+		var a Attestation
+		e.explainFailure(&a)
+		if a.Command != want {
+			t.Errorf("%s: got %q, want %q", reason, a.Command, want)
+		}
+	}
+}
+
+func TestOnlyNewHostWithoutVerdictIsWaiting(t *testing.T) {
+	current := &keylimestate.Poll{Interval: 60}
+	for name, tc := range map[string]struct {
+		poll  *keylimestate.Poll
+		state keylimestate.State
+		age   time.Duration
+		want  string
+	}{
+		"no poll yet":    {nil, "", time.Minute, "waiting"},
+		"no verdict yet": {current, "", time.Minute, "waiting"},
+		"overdue":        {nil, "", time.Hour, "unknown"},
+		"failed poll":    {&keylimestate.Poll{Error: "cannot read the verifier"}, "", time.Minute, "unknown"},
+		"failing":        {current, keylimestate.Failing, time.Minute, "failing"},
+	} {
+		record := keylimestate.Record{Settings: new(keylimestate.Settings)}
+		record.Status.State = tc.state
+		index := NewAttestations(&keylimestate.Fleet{Poll: tc.poll, Hosts: []keylimestate.Host{{Name: "node1", Active: true, Record: record}}})
+		a := index.ForHost("node1", true)
+		index.MarkIfWaiting(a, tc.age)
+		if a.Summary() != tc.want {
+			t.Errorf("%s: %s", name, a.Summary())
+		}
+	}
+}

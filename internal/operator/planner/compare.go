@@ -1,0 +1,256 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"crypto/x509"
+	"maps"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Options control which changes [Compare] plans.
+type Options struct {
+	Prune bool // remove names and programs that the file no longer lists
+	Force bool // overwrite hand edits on hosts
+	NoSSH bool // do not use SSH, so hosts without a TPM ID are not enrolled
+
+	NamedHosts []string // hosts to connect to over SSH even if nothing differs
+	Version    string   // version of the omen-agent package to install, or ""
+
+	// TrustRoots lists the fingerprints of retired roots that hosts should trust again.
+	TrustRoots []string
+
+	// IsLocal reports whether an SSH target is the local machine. If it is nil, all targets are
+	// remote.
+	IsLocal func(fleet.SSHTarget) bool
+}
+
+// Compare returns the changes that make OpenBao match the fleet file. Every error is an *[Error],
+// and means that the file requests something that this OpenBao cannot provide.
+func Compare(f *fleet.Fleet, observed *Observed, o Options) (*Diff, error) {
+	c := &comparison{
+		fleet: f, observed: observed, options: o, claimOwners: map[fleet.Claim]*fleet.Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*fleet.Host{},
+		diff: &Diff{Hosts: []*HostDiff{}, Warnings: []string{}, Drifts: []*Drift{}, Unreported: []string{},
+			ReportRuleChanges: map[string]openbao.Change{}, OrderMarkerChanges: map[string]openbao.Change{}, TTLMarkerChanges: map[string][]openbao.Change{}},
+	}
+	for _, h := range f.Hosts {
+		if h.PreviousName != "" {
+			c.byPreviousName[h.PreviousName] = h
+		}
+	}
+	c.coverage = f.Coverage()
+	c.coverage.AddServers(observed.Addresses)
+	c.rootChecks = observed.rootChecks()
+	c.checkTrustRoots()
+	c.checkServers()
+	c.checkNamespace()
+	c.collectClaims()
+	c.checkConflicts()
+	c.checkTrust()
+	c.checkSecrets()
+	c.checkCAExpiry()
+	c.checkKeylimeSupport()
+	if len(observed.OnlyHosts) > 0 {
+		c.findReleasingHosts()
+	}
+	for _, h := range lists.Filter(f.Hosts, observed.Covers) {
+		if d := c.planHost(h); len(d.NameReleases)+len(d.Withdrawals)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
+			c.diff.Hosts = append(c.diff.Hosts, d)
+		}
+	}
+	c.warnAboutUnpinnedKernels()
+	c.warnAboutOldAgents()
+	c.warnAboutUnlistedHosts()
+	c.warnAboutRestore()
+	c.warnAboutIdleAgents()
+	slices.Sort(c.diff.ExtraAccess)
+	c.diff.ExtraAccess = slices.Compact(c.diff.ExtraAccess)
+	return c.diff, c.Err(f.File)
+}
+
+type comparison struct {
+	fleet.ErrorList
+	fleet          *fleet.Fleet
+	observed       *Observed
+	options        Options
+	diff           *Diff
+	claimOwners    map[fleet.Claim]*fleet.Host // host to which the file assigns each claim
+	coverage       *fleet.Coverage             // names in the file, and OpenBao's addresses
+	managedRoles   map[string][]string         // paths of existing managed PKI roles, keyed by host name
+	byPreviousName map[string]*fleet.Host      // renamed hosts, keyed by their previous name
+	rootChecks     map[string]RootCheck        // keyed by PKI mount
+}
+
+// checkServers verifies that each server address in the file is one of the addresses that this
+// OpenBao publishes for hosts. This prevents an operator from applying a file to the wrong OpenBao.
+func (c *comparison) checkServers() {
+	var published []string
+	for _, address := range c.observed.Addresses {
+		if normalized, err := fleet.NormalizeServerAddress(address); err == nil {
+			published = append(published, normalized)
+		}
+	}
+	for _, address := range c.fleet.Servers {
+		if !slices.Contains(published, address) {
+			c.Add(c.fleet.ServerLine(), `if OpenBao has a new address, publish it with "`+termsafe.Command("omen", "init", "--address", address)+
+				`". Otherwise, correct server in the fleet file, or point BAO_ADDR at that server`,
+				"server %s does not match the OpenBao at BAO_ADDR, which hosts reach at %s", address, strings.Join(published, ", "))
+		}
+	}
+}
+
+// collectClaims records which host owns each name in the file, and rejects names that the CA is not
+// allowed to sign.
+func (c *comparison) collectClaims() {
+	for _, h := range c.fleet.Hosts {
+		for _, cert := range c.desiredCertificates(h) {
+			mount := c.observed.mountFor(cert.Certificate)
+			if mount == "" {
+				c.Add(h.LineOf(cert.Program), `run "omen init --keylime" to create it`, "%s needs a CA for Keylime's clients, but this OpenBao has none", cert.Program)
+				continue
+			}
+			for _, name := range cert.Names {
+				if !fleet.ConstraintsAllow(c.observed.CAChains[mount], name) {
+					c.Add(h.LineOf(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
+						cert.Program, mount, name, permittedDomainsSuffix(c.observed.CAChains[mount]))
+				}
+			}
+			for _, claim := range fleet.Claims(cert.Usages(), cert.Names) {
+				if !c.fleet.IsShared(claim.Name) {
+					c.claimOwners[claim] = h
+				}
+			}
+		}
+	}
+}
+
+// desiredCertificates returns the host's certificates. It omits the loopback names of a Keylime
+// certificate if the CA's name constraints forbid them, because clients would reject the resulting
+// chain.
+func (c *comparison) desiredCertificates(h *fleet.Host) []fleet.Certificate {
+	certs := h.Certificates()
+	for i, cert := range certs {
+		certs[i].Names = slices.DeleteFunc(cert.Names, func(name string) bool {
+			return cert.Keylime && fleet.IsLoopback(name) && !fleet.ConstraintsAllow(c.observed.CAChains[c.observed.mountFor(cert.Certificate)], name)
+		})
+	}
+	return certs
+}
+
+// checkConflicts rejects a TPM or certificate name that already belongs to another host in OpenBao,
+// unless this plan can move it. It also fills c.managedRoles.
+func (c *comparison) checkConflicts() {
+	tpmOwners := c.observed.TPMOwners()
+	for _, h := range c.fleet.Hosts {
+		if ownerName, taken := tpmOwners[h.TPM]; taken && ownerName != h.Name && c.findByPreviousName(ownerName) != h {
+			c.Add(h.LineOf("tpm"), "to rename the host, add was = \""+ownerName+"\" to its entry. Otherwise, remove the other host first: "+termsafe.Command("omen", "remove", ownerName),
+				"the TPM of host %s already belongs to host %s in OpenBao", h.Name, ownerName)
+		}
+	}
+	fixedRoles := map[string]*pkirole.Role{}
+	for path, role := range c.observed.Roles {
+		host := roleOwner(path)
+		if _, managed := c.managedCertificate(path); managed && (c.fleet.Find(host) != nil || c.findByPreviousName(host) != nil) {
+			c.managedRoles[host] = append(c.managedRoles[host], path)
+		} else if _, enrolled := c.observed.Hosts[host]; enrolled {
+			c.checkRoleConflict(host, path, role)
+			fixedRoles[path] = role
+		}
+	}
+	c.checkWildcardsInOpenBao(fixedRoles)
+}
+
+// checkRoleConflict rejects each name that the given PKI role allows for host, but that the fleet
+// file assigns to a different host. It is called for roles that the plan cannot change, because
+// their host is not in the file or because omen does not manage them.
+func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
+	for _, claim := range fleet.Claims(role.Usages(), role.Names()) {
+		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.findByPreviousName(host) {
+			c.Add(h.LineOf(""), `if the host was renamed, add was = "`+host+`" to its entry. Otherwise, remove the name from the other host first, or list it in "shared"`,
+				"%s is listed for host %s, but belongs to host %s through the PKI role %s", claim.Name, h.Name, host, path)
+		}
+	}
+}
+
+// managedCertificate returns the certificate that the PKI role at path is for, and reports whether
+// omen manages that role.
+func (c *comparison) managedCertificate(path string) (program.Certificate, bool) {
+	_, role, _ := strings.Cut(path, "/roles/")
+	host, name, _ := strings.Cut(role, ".")
+	cert, ok := program.CertificateByName(name)
+	return cert, ok && c.observed.mountFor(cert)+"/roles/"+role == path && (c.listsCertificate(host, name) || c.isManagedRole(path, cert))
+}
+
+// listsCertificate reports whether the file assigns the named certificate to host.
+func (c *comparison) listsCertificate(host, name string) bool {
+	h := c.fleet.Find(host)
+	return h != nil && slices.ContainsFunc(h.Certificates(), func(cert fleet.Certificate) bool { return cert.Name == name })
+}
+
+// isManagedRole reports whether omen created the PKI role at path. The name alone does not show
+// that, because operators may create roles such as web3.backup. A role is managed if the host's
+// policy has the rules that omen writes for it. Role names that omen v0.2 managed also count.
+func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
+	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // an invalid policy has no managed rules
+	return cert.Keylime || program.SupportedByV02(cert.Name) || GrantsRole(policy, path)
+}
+
+// warnAboutOldAgents warns if a host has to join with a program that omen-agent v0.2 does not
+// support. It skips hosts that have sent a report, because only newer agents send reports. It also
+// skips hosts on which the plan installs a package.
+func (c *comparison) warnAboutOldAgents() {
+	var hosts, programs []string
+	for _, d := range c.diff.Hosts {
+		record, _ := c.observed.RecordOf(c.fleet.Find(d.Host))
+		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.SupportedByV02)
+		hasToJoin := d.Rejoin || !record.HasLoggedIn()
+		if hasToJoin && record.Report == nil && d.Upgrade == nil && len(newerPrograms) > 0 {
+			hosts = append(hosts, d.Host)
+			programs = append(programs, program.SummarizeArgs(newerPrograms)...)
+		}
+	}
+	if len(hosts) > 0 {
+		c.warnf("the version of omen-agent on %s is unknown. It must be newer than v0.2 to support %s", strings.Join(hosts, ", "), strings.Join(program.SortNames(programs), ", "))
+	}
+}
+
+// warnAboutUnlistedHosts warns about hosts that exist in OpenBao but not in the file. A plan never
+// removes them; that requires "omen remove".
+func (c *comparison) warnAboutUnlistedHosts() {
+	unlisted := slices.DeleteFunc(slices.Sorted(maps.Keys(c.observed.Hosts)), func(name string) bool { return c.fleet.Find(name) != nil || c.findByPreviousName(name) != nil })
+	if len(c.observed.OnlyHosts) == 0 {
+		c.diff.ExtraAccess = append(c.diff.ExtraAccess, unlisted...)
+	}
+	if len(unlisted) > 0 {
+		c.warnf("these hosts are not in %s and stay unchanged: %s", c.fleet.File, strings.Join(unlisted, ", "))
+	}
+}
+
+// permittedDomainsSuffix returns a suffix for an error message that lists the permitted DNS domains
+// of the first constrained CA in chain. It returns "" if no CA lists a domain other than localhost.
+func permittedDomainsSuffix(chain []*x509.Certificate) string {
+	for _, ca := range chain {
+		if domains := lists.Subtract(ca.PermittedDNSDomains, "localhost"); len(domains) > 0 {
+			return " (the CA is valid only for " + strings.Join(domains, ", ") + ")"
+		}
+	}
+	return ""
+}
+
+// checkNamespace verifies that the file's namespace is the one that this OpenBao publishes for hosts.
+func (c *comparison) checkNamespace() {
+	c.diff.Namespace = c.observed.Namespace
+	if n := c.fleet.Namespace; n != nil && !joindoc.SameNamespace(n.Name, c.observed.Namespace) {
+		c.Add(n.Line, "correct namespace in the fleet file, or point BAO_ADDR at that fleet's server",
+			"namespace %q does not match the fleet at BAO_ADDR, whose hosts use %s", n.Name, joindoc.DescribeNamespace(c.observed.Namespace))
+	}
+}

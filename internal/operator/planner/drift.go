@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"crypto/x509"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
+)
+
+// Hints that several kinds of drift share. They do not name the host, so that hosts with the same
+// drift can be listed together.
+const (
+	statusHint   = `for details, run "omen-agent status" on the host`
+	renewNowHint = `To renew now, run "omen-agent renew" on the host`
+	plannedHint  = `"omen apply" fixes this`
+)
+
+// Drift describes one way in which a host differs from the fleet file, according to its record in
+// OpenBao or its own report.
+type Drift struct {
+	Host    string `json:"host"`
+	Problem string `json:"problem"`
+	Hint    string `json:"remedy"`
+	// Differs is true if the host's programs, names, addresses or CAs differ from the file, and
+	// false for problems such as an expired certificate.
+	Differs bool `json:"differs"`
+
+	JoinArgs []string `json:"-"` // arguments of the join command, if joining fixes the drift
+
+	// NeedsTrustRoot is true if only [Options.TrustRoots] can fix the drift.
+	NeedsTrustRoot bool `json:"-"`
+
+	// Planned is true if applying the plan fixes the drift, so the operator has nothing to do.
+	Planned bool `json:"-"`
+
+	// Waiting is true if the drift is expected, and ends by itself.
+	Waiting bool `json:"-"`
+
+	unrecorded bool // whether OpenBao has no record of the host's certificate
+}
+
+// markPlanned records that the plan fixes the drift, and drops the instructions for fixing it by
+// hand.
+func (drift *Drift) markPlanned() {
+	drift.Planned = true
+	drift.Hint = plannedHint
+}
+
+// driftCollector records the drift of one host, and the actions that would fix it.
+type driftCollector struct {
+	*comparison
+	host      *fleet.Host
+	joinArgs  []string // arguments of the host's join command
+	needsJoin bool     // whether the host has to join again
+	removals  []string // profiles to remove from the host
+	renewals  []string // certificates that no longer match their PKI roles
+
+	fixedByJoin    []*Drift // drifts that go away when the host joins
+	fixedByRenewal []*Drift // drifts that go away when the certificates in renewals are renewed
+
+	// needsTrustRoot is true if the host has retired the root that OpenBao issues from. omen must
+	// not connect to the host until the operator passes that root to --trust-root.
+	needsTrustRoot bool
+}
+
+// collectDrift compares a host's report with the file. It checks certificates against the names
+// that the host's PKI roles will allow after the plan is applied.
+func (c *comparison) collectDrift(d *HostDiff, h *fleet.Host, record openbao.Host) *driftCollector {
+	d.NegatedArgs = c.negatedArgs(d, h, record.LastReport())
+	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.JoinArgs(), d.NegatedArgs...)}
+	switch condition.OfRecord(record) {
+	case condition.Blocked:
+		c.diff.Blocked = append(c.diff.Blocked, h.Name)
+		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", h.Name), "the host is %s", record.State)
+	case condition.NeverLoggedIn:
+		dc.addJoinDrift(false, "the host has not joined yet")
+	case condition.Unreported:
+		c.diff.Unreported = append(c.diff.Unreported, h.Name)
+		dc.compareSettings(new(report.Report))
+		if len(h.Extras()) > 0 {
+			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(h.Extras()), " "))
+		}
+	default:
+		if record.Report.Document != "" { // skip hosts whose agent.toml was written by hand
+			dc.compareRoots(&record.Report.Report)
+			if dc.needsTrustRoot {
+				return dc // no other drift can be fixed until the root is trusted
+			}
+			dc.compareDocument(&record.Report.Report)
+			dc.compareCertificates(record.Report, d)
+		}
+		dc.compareSettings(&record.Report.Report)
+		dc.compareExtras(&record.Report.Report, d.NegatedArgs)
+		for _, reported := range record.Report.Certificates {
+			dc.checkCertificate(record, reported)
+		}
+	}
+	dc.compareSecrets(record.LastReport())
+	return dc
+}
+
+func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...any) *Drift {
+	drift := &Drift{Host: dc.host.Name, Problem: fmt.Sprintf(format, args...), Hint: hint, Differs: differs}
+	dc.diff.Drifts = append(dc.diff.Drifts, drift)
+	return drift
+}
+
+func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) {
+	dc.needsJoin = dc.needsJoin || differs
+	drift := dc.addDrift(differs, joinHint(dc.joinArgs), format, args...)
+	drift.JoinArgs = dc.joinArgs
+	dc.fixedByJoin = append(dc.fixedByJoin, drift)
+}
+
+// addRenewalDrift records a drift that renewing the named certificate fixes.
+func (dc *driftCollector) addRenewalDrift(certificate, hint, format string, args ...any) *Drift {
+	dc.renewals = lists.Union(dc.renewals, certificate)
+	drift := dc.addDrift(true, hint, format, args...)
+	dc.fixedByRenewal = append(dc.fixedByRenewal, drift)
+	return drift
+}
+
+// markPlannedDrifts marks the drifts that the join or the renewals in d will fix.
+func (dc *driftCollector) markPlannedDrifts(d *HostDiff) {
+	if d.RunsJoin {
+		for _, drift := range dc.fixedByJoin {
+			drift.markPlanned()
+		}
+	}
+	if len(d.Renewals) > 0 {
+		for _, drift := range dc.fixedByRenewal {
+			drift.markPlanned()
+		}
+	}
+}
+
+// compareDocument records a drift if the host joined with an outdated join document. It ignores
+// root changes that the host picks up by itself. It also ignores changes to the CA for Keylime
+// clients if the host has no Keylime certificate.
+func (dc *driftCollector) compareDocument(r *report.Report) {
+	if r.Document == dc.observed.Digest {
+		return
+	}
+	if previous := dc.observed.Documents[r.Document]; previous != nil {
+		adjusted := *previous
+		current := dc.observed.Document
+		if followsRotation(r, &adjusted.PKI, &current.PKI) {
+			adjusted.PKI = current.PKI
+		}
+		if followsRotation(r, adjusted.KeylimeClients, current.KeylimeClients) || !slices.ContainsFunc(dc.host.Certificates(), func(c fleet.Certificate) bool { return c.Keylime }) {
+			adjusted.KeylimeClients = current.KeylimeClients
+		}
+		if reflect.DeepEqual(adjusted, current) {
+			return
+		}
+		conditions := condition.OfListenerCAs(previous, &current)
+		for _, found := range conditions {
+			problem := "is not trusted yet"
+			if found.Code == condition.ListenerCAExtra {
+				problem = "was withdrawn, but is still trusted"
+			}
+			dc.addJoinDrift(true, "the listener CA %q (SHA-256 %s) %s", found.CA.Subject.CommonName, x509util.Fingerprint(found.CA), problem)
+		}
+		if len(conditions) > 0 {
+			return
+		}
+	}
+	dc.addJoinDrift(true, "the host has outdated addresses or CAs for OpenBao")
+}
+
+// followsRotation reports whether a host can pick up the mount's current roots without joining
+// again. The mount path must be unchanged. The host must also already trust one of the current
+// roots, unless it uses no roots at all.
+func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
+	trusted := slices.Concat(r.Roots, r.SystemRoots)
+	return previous != nil && current != nil && previous.Path == current.Path && (len(trusted) == 0 || slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool {
+		return slices.Contains(trusted, report.Digest(root.Raw))
+	}))
+}

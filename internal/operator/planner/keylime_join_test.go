@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"slices"
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+)
+
+func TestKeylimeSettingsRemoval(t *testing.T) {
+	const pullHost = "[host.a]\nagent = \"a.test\"\n"
+	configuredReport := report.Report{Document: "joined", KeylimeSettings: map[string]string{"registrar": "10.0.0.9", "address": "a.test"}}
+	pushAgentReport := report.Report{Document: "joined", PushAgent: true}
+	for name, tc := range map[string]struct {
+		file     string
+		reported report.Report
+		prune    bool
+		want     []string
+	}{
+		"a new value replaces the old one": {file: pullHost + "attest = true\n", reported: configuredReport, prune: true},
+		"attest is removed":                {file: pullHost, reported: configuredReport},
+		"attest is off":                    {file: pullHost + "attest = false\n", reported: configuredReport},
+		"pruned":                           {file: pullHost, reported: configuredReport, prune: true, want: []string{"no-keylime:registrar", "no-keylime:address"}},
+		"a push agent added by hand":       {file: "[host.a]\n", reported: pushAgentReport, prune: true},
+		"push_agent is off":                {file: "[host.a]\npush_agent = false\n", reported: pushAgentReport, want: []string{"no-keylime-push-agent"}},
+		"a pull agent replaces it":         {file: pullHost, reported: pushAgentReport, want: []string{"no-keylime-push-agent"}},
+	} {
+		c := &comparison{options: Options{Prune: tc.prune}, diff: new(Diff)}
+		if got := c.negatedArgs(new(HostDiff), mustParse(t, keylimeServerFile+tc.file).Find("a"), &tc.reported); !slices.Equal(got, tc.want) {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}

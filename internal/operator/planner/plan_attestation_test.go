@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
+)
+
+const keylimeFleetFile = serverLine + `
+[host.spire]
+verifier = ["verifier.example.test"]
+registrar = ["registrar.example.test"]
+tenant = ["tenant.example.test"]
+[host.auth]
+address = "10.0.0.2"
+agent = ["agent.example.test"]
+`
+
+func newObservedWithKeylime(hosts []keylimestate.Host, unknown ...keylimestate.Machine) *Observed {
+	observed := newEmptyObserved()
+	observed.Keylime = fleet.NewAttestations(&keylimestate.Fleet{Poll: &keylimestate.Poll{By: "spire"}, Hosts: hosts, Unknown: unknown})
+	return observed
+}
+
+func TestAttestationResetConditions(t *testing.T) {
+	namedHost := Options{NamedHosts: []string{"auth"}}
+	for _, tc := range []struct {
+		line    string
+		state   keylimestate.State
+		options Options
+		want    string // expected change; "" if nothing is written
+	}{
+		{`attest = "base"`, keylimestate.Attested, Options{}, ""},
+		{`attest = "base"`, keylimestate.Attested, namedHost, ""},
+		{`attest = "base"`, keylimestate.Failing, Options{}, ""},
+		{`attest = "base"`, keylimestate.Failing, namedHost, "reset"},
+		{`attest = "base"`, keylimestate.Deleted, Options{}, "write"},
+		{`attest = "base"`, keylimestate.Deleted, namedHost, "reset"},
+		{`attest = "next"`, keylimestate.Attested, Options{}, "write"},
+		{`attest = "next"`, keylimestate.Failing, Options{}, "reset"},
+		{`attest = "next"`, keylimestate.Deleted, Options{}, "write"},
+		{``, keylimestate.Attested, Options{}, ""},
+		{``, keylimestate.Attested, Options{Prune: true}, "delete"},
+		{`attest = false`, keylimestate.Attested, Options{}, "delete"},
+	} {
+		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: keylimestate.Record{
+			Settings: &keylimestate.Settings{Policy: "base", Address: "10.0.0.2", Revision: 1},
+			Binding:  &keylimestate.Binding{Managed: true, Revision: 1},
+			Status:   keylimestate.Status{State: tc.state},
+		}}})
+		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
+		got := ""
+		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Hosts[0].AttestChanges {
+			got = string(change.Verb)
+			if change.Data["reset"] == true {
+				got = "reset"
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s, %s, %+v: got %q, want %q", tc.line, tc.state, tc.options, got, tc.want)
+		}
+	}
+}
+
+func TestPlanWarnsAboutAgentWithoutMTLS(t *testing.T) {
+	const wantCommand = `keylime_tenant -c update --uuid u -t 10.0.0.2 --tpm_policy '{"15":["00"]}' --runtime-policy POLICY.json`
+	passingAgent := keylimestate.Agent{UUID: "u", Added: true, Address: "10.0.0.2", NoMTLS: true, HasRuntimePolicy: true, TPMPolicy: `{"15":["00"]}`}
+	failingAgent := passingAgent
+	mtlsAgent := passingAgent
+	failingAgent.Failing = true
+	mtlsAgent.NoMTLS = false
+	for name, tc := range map[string]struct {
+		line     string
+		observed *Observed
+		want     string
+	}{
+		"without attest":      {"", newObservedWithKeylime(nil, keylimestate.Machine{Agent: passingAgent}), wantCommand},
+		"passing with attest": {"attest = true", newObservedWithKeylime(nil, keylimestate.Machine{Agent: passingAgent}), ""},
+		"failing with attest": {"attest = true", newObservedWithKeylime(nil, keylimestate.Machine{Agent: failingAgent}), wantCommand},
+		"mTLS is on":          {"", newObservedWithKeylime(nil, keylimestate.Machine{Agent: mtlsAgent}), ""},
+		"no agent":            {"", newObservedWithKeylime(nil), ""},
+		"nothing is known":    {"", newEmptyObserved(), "keylime_tenant -c update --uuid UUID -t 10.0.0.2"},
+	} {
+		warnings := strings.Join(mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), tc.observed, Options{}).Warnings, "\n")
+		if strings.Contains(warnings, "WARNING") != (tc.want != "") || !strings.Contains(warnings, tc.want) {
+			t.Errorf("%s: %s", name, warnings)
+		}
+	}
+}
+
+func TestOnlyControllerGetsKeylimePolicyRule(t *testing.T) {
+	for extraHost, want := range map[string]int{
+		"[host.laptop]\ntenant = [\"laptop.example.test\"]\n":      1,
+		"[host.second]\nverifier = [\"verifier2.example.test\"]\n": 0,
+	} {
+		got := 0
+		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+extraHost), newEmptyObserved(), Options{}).Changes() {
+			policy, _ := change.Data["policy"].(string)
+			got += strings.Count(policy, `path "auth/tpm/keylime"`)
+		}
+		if got != want {
+			t.Errorf("%q: %d policies have the rule, want %d", extraHost, got, want)
+		}
+	}
+}
+
+func TestPushAgentRequiresRuntimePolicy(t *testing.T) {
+	file := mustParse(t, strings.Replace(keylimeFleetFile, `agent = ["agent.example.test"]`, "push_agent = true\nattest = true", 1))
+	if _, err := Compare(file, newEmptyObserved(), Options{}); err == nil || !strings.Contains(err.Error(), "needs a policy") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestNewAttestIsRefusedOnOldVerifier(t *testing.T) {
+	for _, tc := range []struct {
+		version, line string
+		refused       bool
+	}{{"2.1", "attest = true", true}, {"2.1", "", false}, {"2.3", "attest = true", false}, {"2.10", "attest = true", false}} {
+		observed := newObservedWithKeylime(nil)
+		observed.Keylime.Poll.APIVersion = tc.version
+		_, err := Compare(mustParse(t, keylimeFleetFile+tc.line), observed, Options{})
+		if (err != nil) != tc.refused || tc.refused && !strings.Contains(err.Error(), "needs Keylime 7.12.2") {
+			t.Errorf("%+v: got %v", tc, err)
+		}
+	}
+}
+
+// keylimeServerFile defines the host that runs Keylime's servers. It occupies lines 1 to 6 of a
+// fleet file.
+const keylimeServerFile = serverLine + `[host.spire]
+address = "10.0.0.1"
+verifier = ["verifier.test"]
+registrar = ["registrar.test"]
+tenant = ["tenant.test"]
+`
+
+func TestAttestationSuggestsCommandForEachState(t *testing.T) {
+	for _, tc := range []struct {
+		attest bool
+		status keylimestate.Status
+		want   string
+	}{
+		{true, keylimestate.Status{State: keylimestate.Attested}, ""},
+		{true, keylimestate.Status{State: keylimestate.Failing}, "omen apply auth"},
+		{false, keylimestate.Status{State: keylimestate.Failing}, "keylime_tenant -c update --uuid u"},
+		{false, keylimestate.Status{State: keylimestate.Failing, Agent: keylimestate.Agent{Push: true}}, "keylime_tenant -c update --uuid u --push-model"},
+		{false, keylimestate.Status{State: keylimestate.GivenUp}, "keylime_tenant -c update --uuid u"},
+		{false, keylimestate.Status{State: keylimestate.GivenUp, Agent: keylimestate.Agent{NoMTLS: true}}, "keylime_tenant -c update --uuid u"},
+		{true, keylimestate.Status{State: keylimestate.GivenUp}, "omen-agent doctor"},
+		{true, keylimestate.Status{State: keylimestate.TimedOut}, "omen-agent doctor"},
+		{true, keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, "keylime_tenant -c regdelete --uuid b"},
+		{true, keylimestate.Status{State: keylimestate.NotAdded, Cause: keylimestate.CauseNoPolicy},
+			"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json"},
+	} {
+		tc.status.UUID = "u"
+		record := keylimestate.Record{Status: tc.status}
+		if tc.attest {
+			record.Settings = &keylimestate.Settings{Policy: "base"}
+			record.Binding = &keylimestate.Binding{}
+		}
+		attestations := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: record}}).Keylime
+		if a := attestations.ForHost("auth", true); a.Command != tc.want || (a.Detail == "") != (tc.want == "") {
+			t.Errorf("%+v: got %+v, want %q", tc.status, *a, tc.want)
+		}
+		attestations.Poll.Stale = true
+		if a := attestations.ForHost("auth", true); a.State != keylimestate.Unknown {
+			t.Errorf("%+v: a stale state is shown as %s", tc.status, a.State)
+		}
+	}
+}

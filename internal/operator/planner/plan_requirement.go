@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/lists"
+)
+
+// keylimeAgentName is the name of a pull agent's profile and certificate.
+const keylimeAgentName = "agent"
+
+// UnattestedPolicy returns the text of [keylimestate.UnattestedPolicy]. One policy serves all hosts,
+// because OpenBao fills in the name from the alias of the host's login.
+func UnattestedPolicy(f openbao.Fleet, accessor string) string {
+	host := "{{identity.entity.aliases." + accessor + ".metadata.host}}"
+	return "# omen apply replaces this policy. It is all that a host gets while it is restricted.\n" +
+		pkiRoleRules(f.PKI.Path+"/roles/"+host+"."+keylimeAgentName) + formatRule(report.Path(f.AuthPath, host), "update")
+}
+
+// planRequirement compares a host's require_attestation with its requirement in OpenBao. It must run
+// after planAttestation, because the auth method accepts a requirement only for a host with settings.
+func (c *comparison) planRequirement(d *HostDiff, h *fleet.Host, record openbao.Host) {
+	name := cmp.Or(d.PreviousName, h.Name)
+	stored := c.observed.Keylime.Requirement(name)
+	exemption := h.ExemptionFromRequirement()
+	if h.RequireAttestation == fleet.On && exemption != "" {
+		c.warnf("%s is exempt from require_attestation, because %s", h.Name, exemption)
+	}
+	switch {
+	case h.RequireAttestation == fleet.On && exemption == "":
+		c.checkRequirement(h, record.LastReport())
+		c.planNewRequirement(d, h, stored)
+	case stored == nil:
+	case h.RequireAttestation == fleet.Off || h.Attest == fleet.Off || exemption != "" || c.options.Prune:
+		d.addDetail("stop requiring attestation")
+		if stored.Restricted {
+			d.addDetail("lift the restriction, although %s", keylimestate.DescribeUnattested(stored.Cause))
+		}
+		d.withdraw(openbao.Delete(keylimestate.RequirementPath(c.observed.AuthPath, name)), "attestation is no longer required")
+	default:
+		c.warnf(`%s still requires attestation. To stop that, set require_attestation = false or run "omen apply --prune"`, h.Name)
+	}
+}
+
+func (c *comparison) planNewRequirement(d *HostDiff, h *fleet.Host, stored *keylimestate.RequirementStatus) {
+	name := cmp.Or(d.PreviousName, h.Name)
+	hasSettings := c.observed.Keylime.Record(name).Settings != nil
+	if !hasSettings && len(d.AttestChanges) == 0 {
+		return // planAttestation has warned that the host must join first
+	}
+	wanted := keylimestate.Requirement{Limit: int64(h.AttestationLimit.Seconds()), Role: c.observed.Role}
+	var changes []openbao.Change
+	if text := UnattestedPolicy(c.observed.Fleet, c.observed.Accessor); strings.TrimSpace(text) != strings.TrimSpace(c.observed.UnattestedPolicy) {
+		changes = append(changes, openbao.Write(openbao.PolicyPath(keylimestate.UnattestedPolicy), openbao.Fields{"policy": text}))
+		if stored != nil {
+			d.addDetail("correct the policy %s", keylimestate.UnattestedPolicy)
+		}
+	}
+	if stored == nil || stored.Requirement != wanted {
+		d.addDetail("restrict the host after %s without attestation", fleet.FormatLifetime(h.AttestationLimit))
+		c.warnIfUnattested(h, name, stored)
+		if h.AttestationLimit < fleet.DefaultAttestationLimit {
+			c.warnf("a power cut could restrict %s, because Keylime may need more than an hour to attest it again", h.Name)
+		}
+	} else if len(changes) == 0 {
+		return
+	}
+	write := func(host string) openbao.Change {
+		return openbao.Write(keylimestate.RequirementPath(c.observed.AuthPath, host), openbao.Fields{"limit": wanted.Limit, "role": wanted.Role})
+	}
+	if !hasSettings || !slices.Contains(c.observed.Hosts[name].Roles, wanted.Role) {
+		d.AttestChanges = slices.Concat(d.AttestChanges, changes, []openbao.Change{write(h.Name)})
+		return
+	}
+	// A host must not be able to avoid the requirement by failing over SSH.
+	d.Withdrawals = append(d.Withdrawals, changes...)
+	d.withdraw(write(name), "attestation is required")
+}
+
+// warnIfUnattested reports the effect of a new limit on a host that is unattested at the moment.
+func (c *comparison) warnIfUnattested(h *fleet.Host, name string, stored *keylimestate.RequirementStatus) {
+	record := c.observed.Keylime.Record(name)
+	cause := record.WhyUnattested()
+	if record.Binding == nil || cause == "" {
+		return
+	}
+	when := "in " + fleet.FormatLifetime(h.AttestationLimit)
+	if stored != nil {
+		when = "once it has been unattested for " + fleet.FormatLifetime(h.AttestationLimit) + " in all, which may be at once"
+	}
+	c.warnf("%s is not attested now, because %s. Unless that changes, it is restricted %s", h.Name, keylimestate.DescribeUnattested(cause), when)
+}
+
+// checkRequirement rejects a requirement that OpenBao cannot enforce, or from which the host could
+// not recover. It warns about a name that the host would keep.
+func (c *comparison) checkRequirement(h *fleet.Host, r *report.Report) {
+	line := h.LineOf("require_attestation")
+	if c.observed.Keylime.Clock == nil {
+		c.Add(line, `install the plugin's new package on every node, then run "omen init"`, "require_attestation for %s needs a newer plugin", h.Name)
+		return
+	}
+	if !h.Runs(keylimeAgentName) {
+		return // a push agent needs no certificate
+	}
+	if problem := c.handWrittenCertificates(h, r); problem != "" {
+		c.Add(line, "list all of the host's certificates in the fleet file and apply it first, or set require_attestation = false for the host",
+			"%s cannot have require_attestation, because %s. That could keep its Keylime certificate from renewing during a restriction", h.Name, problem)
+	}
+	certs := h.Certificates()
+	kept := certs[slices.IndexFunc(certs, func(cert fleet.Certificate) bool { return cert.Name == keylimeAgentName })]
+	for _, cert := range certs {
+		shared := lists.Filter(cert.Names, func(name string) bool { return slices.Contains(kept.Names, name) })
+		if !cert.Keylime && len(shared) > 0 {
+			c.warnf("a restriction would not take %s from %s, because its Keylime agent has that name too. Give the Keylime agent and %s different names",
+				strings.Join(shared, ", "), h.Name, cert.Name)
+		}
+	}
+}
+
+// handWrittenCertificates describes certificates whose names do not come from the fleet's PKI roles,
+// or returns "". An earlier omen-agent abandons a whole renewal if OpenBao denies such a certificate.
+func (c *comparison) handWrittenCertificates(h *fleet.Host, r *report.Report) string {
+	if r == nil {
+		return ""
+	}
+	if r.Document == "" {
+		return "its agent.toml was written by hand"
+	}
+	for _, reported := range r.Certificates {
+		isListed := slices.ContainsFunc(h.Certificates(), func(cert fleet.Certificate) bool { return cert.Name == reported.Name })
+		hasRole := slices.ContainsFunc(c.managedRoles[h.Name], func(path string) bool { return strings.HasSuffix(path, "."+reported.Name) })
+		if !isListed && !hasRole {
+			return fmt.Sprintf("its certificate %s was added to agent.toml by hand", reported.Name)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+func withAttestedHost(in *planInput) {
+	withKeylimeState(in)
+	in.keylime.Clock = new(keylimestate.ClockStatus)
+	in.keylime.Hosts[0].Record = keylimestate.Record{
+		Settings: &keylimestate.Settings{Policy: "base", Address: "a.test"},
+		Binding:  &keylimestate.Binding{Managed: true},
+		Status:   keylimestate.Status{State: keylimestate.Attested},
+	}
+}
+
+func withRequirement(in *planInput) {
+	in.keylime.Hosts[0].Requirement = &keylimestate.RequirementStatus{Requirement: keylimestate.Requirement{Limit: 7200, Role: in.Role}}
+	in.UnattestedPolicy = UnattestedPolicy(in.Fleet, in.Accessor)
+}
+
+func TestPlanOfRequirement(t *testing.T) {
+	const lifts, policy = "bao delete " + requirementPath, "sys/policies/acl/omen-unattested"
+	const requiring = requiringLines + serverHostLines
+	extraCertificate := func(in *planInput) {
+		in.record.Report.Certificates = append(in.record.Report.Certificates, report.Certificate{Name: "by-hand"})
+	}
+	planCases{
+		"new":            {requiring, nil, requirementPath + " limit=7200", ""},
+		"new policy":     {requiring, nil, policy, ""},
+		"unchanged":      {requiring, withRequirement, "bao", "unattested"},
+		"other limit":    {attestedLines + "require_attestation = \"1d\"\n" + serverHostLines, withRequirement, "limit=86400", policy},
+		"edited policy":  {requiring, withAll(withRequirement, func(in *planInput) { in.UnattestedPolicy += "path \"kv/*\" {}" }), policy, ""},
+		"off by default": {attestedLines + serverHostLines, nil, "bao", requirementPath},
+		"false":          {attestedLines + "require_attestation = false\n" + serverHostLines, withRequirement, lifts, ""},
+		"line deleted":   {attestedLines + serverHostLines, withRequirement, "bao", requirementPath},
+		"pruned":         {attestedLines + serverHostLines, withAll(withRequirement, withPrune), lifts, ""},
+		"tenant":         {requiringLines + "tenant = [\"a.test\"]\n" + serverHostLines, nil, "bao", requirementPath},
+		"now a server":   {requiringLines + "verifier = [\"v.test\"]\nregistrar = [\"v.test\"]\n[host.b]\ntenant = [\"b.test\"]\n", withRequirement, lifts, ""},
+
+		"old plugin":          {requiring, func(in *planInput) { in.keylime.Clock = nil }, "needs a newer plugin", ""},
+		"manual setup":        {requiring, withManualConfig, "agent.toml was written by hand", ""},
+		"certificate by hand": {requiring, extraCertificate, "by-hand was added to agent.toml by hand", ""},
+	}.run(t, withAttestedHost)
+}
+
+// planForA returns the changes of the host "a", and the plan's warnings.
+func planForA(t *testing.T, lines string, changes ...func(*planInput)) (*HostDiff, string) {
+	t.Helper()
+	in := &planInput{Observed: newObservedWithServingHost(t)}
+	withAll(append([]func(*planInput){withAttestedHost}, changes...)...)(in)
+	in.Keylime = fleet.NewAttestations(&in.keylime)
+	diff := must.Get(Compare(mustParse(t, oneHostFile+lines), in.Observed, in.Options))(t)
+	return diff.Hosts[0], strings.Join(diff.Warnings, "\n")
+}
+
+// Withdrawals take effect even if the host fails over SSH.
+func TestRequirementDoesNotDependOnHost(t *testing.T) {
+	for _, value := range []string{`"3h"`, "false"} {
+		d, _ := planForA(t, attestedLines+"require_attestation = "+value+"\n"+serverHostLines, withRequirement)
+		if len(d.Withdrawals) != 1 || d.Withdrawals[0].Path != requirementPath {
+			t.Errorf("%s: got %v", value, d.Withdrawals)
+		}
+	}
+}
+
+func TestPlanWarnsAboutRequirement(t *testing.T) {
+	violated := withKeylimeRecord(func(r *keylimestate.Record) { r.Violation = new(keylimestate.Violation) })
+	for want, lines := range map[string]string{
+		"would not take a.test from a":             requiringLines + serverHostLines,
+		"a is not attested now":                    requiringLines + serverHostLines,
+		"a is exempt from require_attestation":     requiringLines + "tenant = [\"a.test\"]\n" + serverHostLines,
+		"a power cut could restrict a":             attestedLines + "require_attestation = \"10m\"\n" + serverHostLines,
+		"a will be quarantined for a violation th": attestedLines + serverHostLines + "auto_quarantine = true\n",
+	} {
+		if _, warnings := planForA(t, lines, violated); !strings.Contains(warnings, want) {
+			t.Errorf("%q is not in:\n%s", want, warnings)
+		}
+	}
+}
+
+func TestOnlyNamingHostClearsEarlierViolation(t *testing.T) {
+	planCases{
+		"not named": {attestedLines + serverHostLines, nil, "bao", "host/a/keylime "},
+		"named":     {attestedLines + serverHostLines, withHostNamed, "reset=true", ""},
+	}.run(t, withAttestedHost, withKeylimeRecord(func(r *keylimestate.Record) { r.Violation = new(keylimestate.Violation) }))
+}
+
+const (
+	attestedLines   = pullAgentLine + "attest = \"base\"\n"
+	requiringLines  = attestedLines + "require_attestation = true\n"
+	requirementPath = "auth/tpm/host/a/require-attestation"
+)

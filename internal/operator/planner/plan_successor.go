@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/wildcard"
+)
+
+// isBeingAdded reports whether the host lacks a certificate, or may have got it in an apply that has failed.
+func (c *comparison) isBeingAdded(h *fleet.Host, cert fleet.Certificate) bool {
+	reported, _ := c.observed.Hosts[h.Name].LastReport().Find(cert.Name)
+	return reported.Serial == "" || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
+}
+
+// planRepairs renews the certificates of failed services, which corrects the owners of their keys and starts
+// them. On a host that the operator has not named, it repairs only successors.
+func (d *HostDiff) planRepairs(h *fleet.Host, r *report.Report, isNamed bool) {
+	for _, cert := range h.Certificates() {
+		reported, _ := r.Find(cert.Name)
+		if !condition.ObservedState(reported, r).HasFailed() {
+			continue
+		}
+		if isNamed || slices.Contains(d.Successors, cert.Name) {
+			d.Renewals = lists.Union(d.Renewals, cert.Name)
+			d.addDetail("%s: start its failed service, if that is enabled", cert.Name)
+		}
+	}
+}
+
+// warnAboutMovedNames warns about each name in allowed that the file takes from one certificate, and gives to
+// another certificate of the same host. Omen cannot move the name's site to the other files.
+func (c *comparison) warnAboutMovedNames(h *fleet.Host, from fleet.Certificate, allowed []string) {
+	if from.Keylime || from.Usage == program.UsageClient {
+		return
+	}
+	for _, to := range h.Certificates() {
+		if to.Keylime || to.Usage == program.UsageClient {
+			continue
+		}
+		for _, name := range lists.Union(allowed, to.Names...) {
+			if coversName(allowed, name) && coversName(to.Names, name) && !coversName(from.Names, name) {
+				c.warnf("%s: %s moves from %s to %s. After --prune, clients reject that site unless it uses the files of %[4]s", h.Name, name, from.Name, to.Name)
+			}
+		}
+	}
+}
+
+func coversName(names []string, name string) bool {
+	return slices.Contains(names, name) || slices.Contains(names, wildcard.For(name))
+}

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/pemutil"
+)
+
+func TestRootCheck(t *testing.T) {
+	cas := map[string]*testca.CA{"old": testca.New(t, "old"), "current": testca.New(t, "current"), "next": testca.New(t, "next"), "future": testca.New(t, "future")}
+	digests := map[string]string{}
+	for name, ca := range cas {
+		roots, err := pemutil.ParseCertificates(ca.RootPEM)
+		must.OK(t, err)
+		digests[name] = report.Digest(roots[0].Raw)
+	}
+	chain, err := pemutil.ParseCertificates(cas["current"].Bundle())
+	must.OK(t, err)
+	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
+	check := NewRootCheck(mount, chain, "now", []string{digests["old"], digests["current"], digests["next"]})
+	for _, tc := range []struct {
+		name, document, root string
+		want                 RootState
+	}{
+		{"trusts the issuing root", "earlier", "current", RootsMatch},
+		{"missed a replacement", "earlier", "old", RootsBehind},
+		{"followed a replacement that the snapshot predates", "now", "future", RootsAhead},
+		{"joined again after that replacement", "later", "future", RootsAhead},
+		{"finished a replacement that the snapshot interrupts", "earlier", "next", RootsAhead},
+	} {
+		state, missing := check.Compare(&report.Report{Document: tc.document, Roots: []string{digests[tc.root]}})
+		if state != tc.want || state != RootsMatch && report.Digest(missing.Raw) != digests["current"] {
+			t.Errorf("%s: got state %d, want %d", tc.name, state, tc.want)
+		}
+	}
+}

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"slices"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// SecretPathsToCheck returns the paths below kv/ that [Compare] needs for h. The caller must check
+// them and store the results in [Observed.SecretExists].
+func (o *Observed) SecretPathsToCheck(h *fleet.Host) (paths []string) {
+	_, isRenamed := o.Hosts[h.PreviousName]
+	for _, name := range h.Secrets {
+		if isRenamed {
+			paths = append(paths, fleet.HostSecretPath(h.PreviousName, name))
+		}
+		if ReportedSecret(o.Hosts[h.Name].LastReport(), name).State != report.SecretPresent {
+			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
+		}
+	}
+	return paths
+}
+
+// ReportedSecret returns the entry for the named secret in r. The entry is zero if r is nil or the host is
+// not configured to fetch that secret.
+func ReportedSecret(r *report.Report, name string) report.Secret {
+	if r != nil {
+		if i := slices.IndexFunc(r.Secrets, func(s report.Secret) bool { return s.Name == name }); i >= 0 {
+			return r.Secrets[i]
+		}
+	}
+	return report.Secret{}
+}
+
+// isKnownMissing reports whether a path below kv/ was checked and has no value.
+func (o *Observed) isKnownMissing(path string) bool {
+	hasValue, known := o.SecretExists[path]
+	return known && !hasValue
+}
+
+// checkSecrets rejects secrets unless kv/ is a KV version 2 mount. It also rejects a rename that
+// would make a host lose a host-specific secret.
+func (c *comparison) checkSecrets() {
+	for _, h := range lists.Filter(c.fleet.Hosts, c.observed.Covers) {
+		for _, name := range h.Secrets {
+			from := fleet.HostSecretPath(h.PreviousName, name)
+			to := fleet.HostSecretPath(h.Name, name)
+			switch {
+			case c.observed.KV == openbao.KVMissing:
+				c.Add(h.LineOf("secrets"), "create it: bao secrets enable -path=kv kv-v2", "%s has secrets, but there is no KV mount at kv/", h.Name)
+				return
+			case c.observed.KV == openbao.KVVersion1:
+				c.Add(h.LineOf("secrets"), "upgrade it: bao kv enable-versioning kv", "%s has secrets, but the KV mount at kv/ has version 1", h.Name)
+				return
+			case c.observed.SecretExists[from] && c.observed.isKnownMissing(to):
+				c.Add(h.LineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
+					"%s would lose the secret %s. Copy it to the new host name first", h.Name, name)
+			case c.observed.mayLoseSecret(h, name):
+				c.Add(h.LineOf("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
+					"cannot tell whether %s would lose the secret %s when it is renamed", h.Name, name)
+			}
+		}
+	}
+}
+
+// mayLoseSecret reports whether renaming h could make it lose a host-specific secret. That is the
+// case unless omen can confirm that the old path has no value or that the new path has one. It may
+// lack the permission to check. A host deletes its copy of a secret that has no value in OpenBao.
+func (o *Observed) mayLoseSecret(h *fleet.Host, secret string) bool {
+	_, oldExists := o.Hosts[h.PreviousName]
+	_, newExists := o.Hosts[h.Name]
+	return oldExists && !newExists && !o.isKnownMissing(fleet.HostSecretPath(h.PreviousName, secret)) && !o.SecretExists[fleet.HostSecretPath(h.Name, secret)]
+}
+
+// compareSecrets records a drift for each secret that has no value, or that the host has not
+// fetched or cannot use. r may be nil.
+func (dc *driftCollector) compareSecrets(r *report.Report) {
+	for _, name := range dc.host.Secrets {
+		hostPath := fleet.HostSecretPath(dc.host.Name, name)
+		lacksValue := dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(fleet.SharedSecretPath(name))
+		reported := ReportedSecret(r, name)
+		switch condition.OfSecret(reported, lacksValue) {
+		case condition.SecretWithoutValue:
+			dc.addDrift(false, "store one: "+termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "the secret %s has no value yet", name)
+		case condition.SecretUnusable:
+			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
+		case condition.SecretServiceFault:
+			dc.addDrift(false, statusHint, "the secret %s is %s", name, observed.State(reported.Observed).Label())
+		case condition.SecretNotFetched:
+			dc.addDrift(false, `the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
+		default:
+		}
+	}
+}
