@@ -13,8 +13,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	hostreport "funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -143,7 +143,7 @@ func formatSecretState(secret hostreport.Secret) string {
 }
 
 // keylimeLines describes the Keylime state, and explains it unless a finding does.
-func keylimeLines(a *fleet.Attestation, findings []*health.Finding) []string {
+func keylimeLines(a *keylimestatus.Attestation, findings []*health.Finding) []string {
 	state := a.String()
 	if a.Restricted {
 		state += ", RESTRICTED"

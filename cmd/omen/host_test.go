@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -29,13 +29,13 @@ func TestLastRefusedBootIsShownButNotPromoted(t *testing.T) {
 func TestHostOmitsReportedRestrictionOnlyIfStateIsKnown(t *testing.T) {
 	var detail snapshot.HostDetail
 	must.OK(t, json.Unmarshal([]byte(`{"alarms": [{"kind": "restriction", "level": "warning"}, {"kind": "expiry", "level": "info"}]}`), &detail.Report))
-	show := func(a *fleet.Attestation) string {
+	show := func(a *keylimestatus.Attestation) string {
 		var out strings.Builder
 		detail.Keylime = a
 		printHostDetail(rowWriter{&out}, hostOutput{HostDetail: &detail}, time.Now())
 		return out.String()
 	}
-	baostub.CheckText(t, show(&fleet.Attestation{State: keylimestate.Failing}), "info: expiry", "restriction")
-	baostub.CheckText(t, show(&fleet.Attestation{State: keylimestate.Unknown}), "warning: restriction", "")
+	baostub.CheckText(t, show(&keylimestatus.Attestation{State: keylimestate.Failing}), "info: expiry", "restriction")
+	baostub.CheckText(t, show(&keylimestatus.Attestation{State: keylimestate.Unknown}), "warning: restriction", "")
 	baostub.CheckText(t, show(nil), "warning: restriction", "")
 }

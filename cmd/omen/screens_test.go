@@ -11,8 +11,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
@@ -40,10 +40,10 @@ func sampleHost(name, certificate string, state observed.State, now time.Time) *
 
 func violationFindings() []*health.Finding {
 	return []*health.Finding{
-		{Level: health.Problem, Step: health.StepLogin, Host: "node1", Message: "The host is quarantined.", Hint: fleet.RepairViolationHint + "To let it log in again, enable it.", Command: "omen enable node1"},
+		{Level: health.Problem, Step: health.StepLogin, Host: "node1", Message: "The host is quarantined.", Hint: keylimestatus.RepairViolationHint + "To let it log in again, enable it.", Command: "omen enable node1"},
 		{
 			Level: health.Problem, Step: health.StepKeylime, Host: "node1", Message: "Keylime state failing: the host fails attestation: ima.validation.ima-ng.not_in_allowlist.",
-			Hint:    fleet.RepairViolationHint + "Then enable the host (omen enable node1). On the tenant's host, this command lists every file that the policy lacks.",
+			Hint:    keylimestatus.RepairViolationHint + "Then enable the host (omen enable node1). On the tenant's host, this command lists every file that the policy lacks.",
 			Command: "omen runtime-policy check base node1",
 		},
 	}
@@ -56,10 +56,10 @@ func TestGoldenScreens(t *testing.T) {
 	failed := sampleHost("web4", "nginx", observed.Failed, now)
 	failed.LastRefusal = &openbao.Refusal{At: now.Add(-time.Minute), Rule: "clone"}
 	attested := sampleHost("node2", "agent", observed.InUse, now)
-	attested.Keylime = &fleet.Attestation{State: keylimestate.Attested, Checks: keylimestate.ChecksIdentity}
+	attested.Keylime = &keylimestatus.Attestation{State: keylimestate.Attested, Checks: keylimestate.ChecksIdentity}
 	violator := sampleHost("node1", "agent", observed.InUse, now)
 	violator.State = "quarantined"
-	violator.Keylime = &fleet.Attestation{State: keylimestate.Failing, UUID: strings.Repeat("cd", 32)}
+	violator.Keylime = &keylimestatus.Attestation{State: keylimestate.Failing, UUID: strings.Repeat("cd", 32)}
 	applied := &rollout.Result{Host: "bao", TPM: healthy.TPMIDs[0], Served: []remote.InstalledCertificate{
 		{Certificate: "verifier", CommonName: "bao.example.test", NotAfter: now, Observed: observed.InUse, StartedUnit: "keylime_verifier.service"},
 		{Certificate: "verifier-client", CommonName: "bao.example.test", NotAfter: now},

@@ -11,17 +11,17 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // shown returns what the omen command shows for the host auth.
-func (c *controllerEnv) shown() *fleet.Attestation {
+func (c *controllerEnv) shown() *keylimestatus.Attestation {
 	c.t.Helper()
 	state := c.fleetState()
-	return fleet.NewAttestations(&state).ForHost("auth", true)
+	return keylimestatus.NewAttestations(&state).ForHost("auth", true)
 }
 
 // waitUntilShown polls until the host auth has the given state text, and a problem that contains

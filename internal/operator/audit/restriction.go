@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -29,7 +29,7 @@ func (a *auditor) checkRestrictedAccess() {
 	if len(a.hosts) == 0 {
 		return
 	}
-	attestations := fleet.NewAttestations(a.bao.Keylime())
+	attestations := keylimestatus.NewAttestations(a.bao.Keylime())
 	cache := map[string][]string{}
 	var roles []string
 	for i, h := range a.hosts {

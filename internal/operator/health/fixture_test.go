@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
@@ -76,7 +77,7 @@ func newFixture(t *testing.T) *fixture {
 		IssuerSettings: sections("pki_int", snapshot.IssuerSettings{Usage: "issuing-certificates"}),
 		KV:             openbao.KVVersion2,
 		Secrets:        section(map[string]bool{"shared/app": true}),
-		Keylime:        fleet.NewAttestations(&keylimestate.Fleet{Poll: &keylimestate.Poll{}}),
+		Keylime:        keylimestatus.NewAttestations(&keylimestate.Fleet{Poll: &keylimestate.Poll{}}),
 	}
 	f.probe = &f.Listeners["now"][0]
 	f.addHost()

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -64,7 +65,7 @@ func (c *checker) checkHost(h *host) {
 func (h *host) enableHint() string {
 	switch {
 	case h.Keylime != nil && h.Keylime.State == keylimestate.Failing:
-		return fleet.RepairViolationHint + "To let it log in again, enable it."
+		return keylimestatus.RepairViolationHint + "To let it log in again, enable it."
 	case h.StateChange != nil && h.StateChange.Reason != "":
 		return "Repair the host first, and check that Keylime attests it, or it will be quarantined again. To let it log in again, enable it."
 	}

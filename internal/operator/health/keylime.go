@@ -3,7 +3,7 @@
 package health
 
 import (
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -51,7 +51,7 @@ func (c *checker) checkKeylime() {
 
 // noteKeylimeOutage adds a finding that the attestation state of a host is unknown. It is a problem
 // if Keylime has been polled before, because attestation or its monitoring has then stopped.
-func (c *checker) noteKeylimeOutage(attestations *fleet.Attestations, h *host) {
+func (c *checker) noteKeylimeOutage(attestations *keylimestatus.Attestations, h *host) {
 	level := NotChecked
 	if attestations != nil && attestations.Poll != nil {
 		level = Problem
@@ -60,7 +60,7 @@ func (c *checker) noteKeylimeOutage(attestations *fleet.Attestations, h *host) {
 		withHint(h.Keylime.Hint).withCommand(h.Keylime.Command)
 }
 
-func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
+func (c *checker) noteAttestation(name string, a *keylimestatus.Attestation) {
 	level := Problem
 	switch a.State {
 	case keylimestate.Attested, keylimestate.Pending, keylimestate.Unreachable, keylimestate.Unknown:
@@ -83,7 +83,7 @@ func (c *checker) noteAttestation(name string, a *fleet.Attestation) {
 
 // noteRestriction adds a finding for a restriction that is in effect, or that is coming. The finding
 // of noteAttestation says how to remove its cause.
-func (c *checker) noteRestriction(name string, a *fleet.Attestation) {
+func (c *checker) noteRestriction(name string, a *keylimestatus.Attestation) {
 	if !a.Restricted {
 		c.add(Warning, StepKeylime, name, "%s.", capitalize(a.Restriction))
 		return

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -33,7 +33,7 @@ func TestNextStepsFollowFromRecord(t *testing.T) {
 		"omen-agent renew":                       refusedBy("audience"),
 		"repair the host and reboot it": func(h *snapshot.Host) {
 			h.State = "quarantined"
-			h.Keylime = &fleet.Attestation{State: keylimestate.Failing}
+			h.Keylime = &keylimestatus.Attestation{State: keylimestate.Failing}
 		},
 		"quarantined again": func(h *snapshot.Host) {
 			h.State = "quarantined"

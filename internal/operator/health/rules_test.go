@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/audit"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -151,9 +152,11 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{Warning, "has not fetched", func(f *fixture) { f.web.Report.Secrets[0].State = report.SecretAbsent }},
 		{Warning, "does not fetch", func(f *fixture) { f.web.Report.Secrets = nil }},
 		{Problem, "Keylime state failing", func(f *fixture) {
-			f.web.Keylime = &fleet.Attestation{State: keylimestate.Failing, Detail: "a violation"}
+			f.web.Keylime = &keylimestatus.Attestation{State: keylimestate.Failing, Detail: "a violation"}
 		}},
-		{Problem, "Cannot tell whether Keylime", func(f *fixture) { f.web.Keylime, f.Keylime.Poll.Stale = &fleet.Attestation{Detail: "no poll"}, true }},
+		{Problem, "Cannot tell whether Keylime", func(f *fixture) {
+			f.web.Keylime, f.Keylime.Poll.Stale = &keylimestatus.Attestation{Detail: "no poll"}, true
+		}},
 		{Warning, "An unknown machine", func(f *fixture) { f.Keylime.Unknown = make([]keylimestate.Machine, 1) }},
 		{Warning, "A changed binary", func(f *fixture) { f.Cluster.Plugin.Findings = []audit.Finding{{Text: "a changed binary"}} }},
 		{Warning, "of the raft members", func(f *fixture) { f.Cluster.Members.Value = []string{"a"} }},

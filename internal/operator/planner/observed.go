@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/pkirole"
@@ -43,7 +44,7 @@ type Observed struct {
 
 	// Keylime is read only if the file has Keylime hosts. KeylimeUnsupported is true if the plugin
 	// is too old to store Keylime records.
-	Keylime            *fleet.Attestations
+	Keylime            *keylimestatus.Attestations
 	KeylimeUnsupported bool
 	// UnattestedPolicy is the stored text of the policy for restricted hosts. It and Accessor, the
 	// mount accessor of the auth method, are read only if a host has require_attestation.
@@ -63,7 +64,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 		Fleet: f, Hosts: map[string]openbao.Host{}, LastBoots: map[string]*openbao.BootVerdict{},
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
 		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
-		RevokedCerts: map[string]bool{}, Keylime: fleet.NewAttestations(nil),
+		RevokedCerts: map[string]bool{}, Keylime: keylimestatus.NewAttestations(nil),
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/program"
@@ -39,7 +40,7 @@ func (c *comparison) checkKeylimeSupport() {
 	for _, h := range attested {
 		isNew := c.observed.Keylime.Record(h.Name).Settings == nil && c.observed.Keylime.Record(h.PreviousName).Settings == nil
 		if err := keylimestate.CheckVerifierAPI(poll.APIVersion, h.PushAgent); err != nil && isNew {
-			c.Add(h.LineOf("attest"), fleet.OldVerifierHint, "%v", err)
+			c.Add(h.LineOf("attest"), keylimestatus.OldVerifierHint, "%v", err)
 			return
 		}
 	}
@@ -138,7 +139,7 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *fleet.Host, stored keyl
 	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
 	switch {
 	case previous == nil:
-		d.addDetail("attest with Keylime%s", fleet.PolicySuffix(h.Policy))
+		d.addDetail("attest with Keylime%s", keylimestatus.PolicySuffix(h.Policy))
 		if slices.ContainsFunc(c.candidateAgents(h, stored), func(a keylimestate.Agent) bool { return a.Added }) {
 			d.addDetail("keep the policies that the Keylime agent was added with")
 		}
@@ -147,18 +148,18 @@ func (c *comparison) planKeylimeSettings(d *HostDiff, h *fleet.Host, stored keyl
 		// unneeded reset would excuse any violation in the meantime.
 		desired.Reset = stored.ProvenViolation() != nil || status.State == keylimestate.Failing || status.State == keylimestate.Pending || isNamed && needsReset(stored)
 		desired.ReplacePolicy = true
-		d.addDetail("attest with Keylime%s from now on", fleet.PolicySuffix(h.Policy))
+		d.addDetail("attest with Keylime%s from now on", keylimestatus.PolicySuffix(h.Policy))
 	case isNamed && needsReset(stored):
 		desired.Reset = true
 		desired.ReplacePolicy = true
-		d.addDetail("add the Keylime agent to the verifier again%s", fleet.PolicySuffix(h.Policy))
+		d.addDetail("add the Keylime agent to the verifier again%s", keylimestatus.PolicySuffix(h.Policy))
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
 		desired.Reset = previous.Reset
 		d.addDetail("change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
 	case hasRepairableDrift(stored):
 		desired.ReplacePolicy = stored.Binding.ManualPolicies.Runtime == ""
-		d.addDetail("restore the Keylime agent's settings in the verifier%s", fleet.PolicySuffix(h.Policy))
+		d.addDetail("restore the Keylime agent's settings in the verifier%s", keylimestatus.PolicySuffix(h.Policy))
 	default:
 		return
 	}
@@ -178,7 +179,7 @@ func needsReset(stored keylimestate.Record) bool {
 		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
 		keylimestate.Pending, keylimestate.Unknown,
 	}
-	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || fleet.StillUsesManualPolicy(stored) ||
+	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || keylimestatus.StillUsesManualPolicy(stored) ||
 		status.Push && status.IMA == keylimestate.IMANoPrograms || stored.ProvenViolation() != nil
 }
 
@@ -214,7 +215,7 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *fleet.Host, record o
 // AttestedHost is a host that Keylime attests with the settings in the fleet file.
 type AttestedHost struct {
 	Host string `json:"host"`
-	*fleet.Attestation
+	*keylimestatus.Attestation
 }
 
 // warnAboutMTLS warns if installing the host's first Keylime certificate will stop its attestation.
@@ -230,13 +231,13 @@ func (c *comparison) warnAboutMTLS(h *fleet.Host, record openbao.Host, stored ke
 	if c.observed.Keylime.Outage() != nil {
 		if h.Attest != fleet.On {
 			c.warnf(warningFormat, h.Name, "check whether its Keylime agent was added to the verifier with",
-				fleet.UpdateCommand(keylimestate.Agent{UUID: "UUID", Address: h.KeylimeAddress("agent")})+", adding the options for its policies")
+				keylimestatus.UpdateCommand(keylimestate.Agent{UUID: "UUID", Address: h.KeylimeAddress("agent")})+", adding the options for its policies")
 		}
 		return
 	}
 	for _, agent := range c.candidateAgents(h, stored) {
 		if agent.Added && agent.NoMTLS && (h.Attest != fleet.On || agent.Failing) {
-			c.warnf(warningFormat, h.Name, "the Keylime agent "+agent.UUID+" was added to the verifier with", fleet.UpdateCommand(agent))
+			c.warnf(warningFormat, h.Name, "the Keylime agent "+agent.UUID+" was added to the verifier with", keylimestatus.UpdateCommand(agent))
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
@@ -25,7 +25,7 @@ agent = ["agent.example.test"]
 
 func newObservedWithKeylime(hosts []keylimestate.Host, unknown ...keylimestate.Machine) *Observed {
 	observed := newEmptyObserved()
-	observed.Keylime = fleet.NewAttestations(&keylimestate.Fleet{Poll: &keylimestate.Poll{By: "spire"}, Hosts: hosts, Unknown: unknown})
+	observed.Keylime = keylimestatus.NewAttestations(&keylimestate.Fleet{Poll: &keylimestate.Poll{By: "spire"}, Hosts: hosts, Unknown: unknown})
 	return observed
 }
 

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -50,7 +51,7 @@ func (cases planCases) run(t *testing.T, common ...func(*planInput)) {
 			if in.record.Name != "" {
 				in.Hosts["a"] = in.record
 			}
-			in.Keylime = fleet.NewAttestations(&in.keylime)
+			in.Keylime = keylimestatus.NewAttestations(&in.keylime)
 			got := describeEffects(Compare(mustParse(t, in.file+tc.lines), in.Observed, in.Options))
 			if !strings.Contains(got, tc.want) || tc.unwanted != "" && strings.Contains(got, tc.unwanted) {
 				t.Errorf("want %q without %q, got:\n%s", tc.want, tc.unwanted, got)

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -57,7 +57,7 @@ func planForA(t *testing.T, lines string, changes ...func(*planInput)) (*HostDif
 	t.Helper()
 	in := &planInput{Observed: newObservedWithServingHost(t)}
 	withAll(append([]func(*planInput){withAttestedHost}, changes...)...)(in)
-	in.Keylime = fleet.NewAttestations(&in.keylime)
+	in.Keylime = keylimestatus.NewAttestations(&in.keylime)
 	diff := must.Get(Compare(mustParse(t, oneHostFile+lines), in.Observed, in.Options))(t)
 	return diff.Hosts[0], strings.Join(diff.Warnings, "\n")
 }

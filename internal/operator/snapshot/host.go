@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
@@ -23,7 +24,7 @@ type Host struct {
 	Problems     []string       `json:"problems,omitempty"`     // set only for "omen hosts --problems"
 
 	// Keylime is set by [AddAttestations]. It is nil for a host without a Keylime agent.
-	Keylime *fleet.Attestation `json:"keylime,omitempty"`
+	Keylime *keylimestatus.Attestation `json:"keylime,omitempty"`
 
 	secureBoot string // set by [LoadSecureBoot]
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
@@ -14,15 +14,15 @@ import (
 // AddAttestations sets [Host.Keylime] for the hosts that have a Keylime agent, and returns the
 // Keylime records. If the token may not read the records, it sets the states to unknown and returns
 // nil.
-func AddAttestations(bao *openbao.Client, hosts []*Host) *fleet.Attestations {
+func AddAttestations(bao *openbao.Client, hosts []*Host) *keylimestatus.Attestations {
 	stored := readSection(bao, (*openbao.Client).Keylime)
-	attestations := fleet.NewAttestations(stored.requireIfAllowed(bao))
+	attestations := keylimestatus.NewAttestations(stored.requireIfAllowed(bao))
 	denied := openbao.IsDenied(stored.Err)
 	for _, h := range hosts {
 		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
 		attestations.MarkIfWaiting(h.Keylime, time.Since(h.Enrolled))
 		if denied && h.Keylime != nil {
-			h.Keylime = &fleet.Attestation{
+			h.Keylime = &keylimestatus.Attestation{
 				State:   keylimestate.Unknown,
 				Detail:  "this token may not read " + keylimestate.Path(bao.AuthPath),
 				Hint:    "Use a token with the current version of the policy omen-status or omen-on-call. This command prints both policies.",

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -157,7 +158,7 @@ func (r *reader) fillKeylime(o *planner.Observed) {
 	if slices.ContainsFunc(r.file.Hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unset }) {
 		r.bao.Fail(stored.Err)
 	}
-	o.Keylime = fleet.NewAttestations(stored.requireIfAllowed(r.bao))
+	o.Keylime = keylimestatus.NewAttestations(stored.requireIfAllowed(r.bao))
 	o.KeylimeUnsupported = stored.Value == nil && stored.Err == nil
 	if slices.ContainsFunc(r.file.Hosts, func(h *fleet.Host) bool { return h.RequireAttestation == fleet.On }) {
 		o.UnattestedPolicy = r.bao.PolicyText(keylimestate.UnattestedPolicy)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -76,7 +76,7 @@ type Snapshot struct {
 	KV      openbao.KV
 	Secrets Section[map[string]bool] // whether each path below kv/ has a value
 
-	Keylime *fleet.Attestations // nil if the token may not read the records
+	Keylime *keylimestatus.Attestations // nil if the token may not read the records
 	Cluster Cluster
 }
 

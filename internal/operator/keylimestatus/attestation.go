@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package fleet
+package keylimestatus
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -185,7 +186,7 @@ func (index *Attestations) explainRestriction(a *Attestation, host string) {
 	remaining := alarm.FormatDuration(time.Duration(r.Remaining) * time.Second)
 	switch {
 	case r.Restricted:
-		a.Restriction = fmt.Sprintf("the host gets no secrets, and no certificates but Keylime's, because it has been unattested for more than %s: %s", FormatLifetime(r.Duration()), cause)
+		a.Restriction = fmt.Sprintf("the host gets no secrets, and no certificates but Keylime's, because it has been unattested for more than %s: %s", fleet.FormatLifetime(r.Duration()), cause)
 	case index.Clock.IsStopped() || index.Outage() != nil:
 		a.Restriction = fmt.Sprintf("the host will be restricted %s after the clock of require_attestation runs again: %s", remaining, cause)
 	default:
