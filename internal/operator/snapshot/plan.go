@@ -9,10 +9,8 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
-	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -78,14 +76,6 @@ func namesOf(entries []*fleet.Host) (names []string) {
 	return lists.Subtract(names, "")
 }
 
-func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
-	clear(o.Roles)
-	for _, role := range selected.readRoles(r.bao, o.Mounts()) {
-		o.Roles[role.Path()] = role
-	}
-	o.Policies = selected.readPolicies(r.bao)
-}
-
 // fillBoots adds the boot verdicts on which the plan depends.
 func (r *reader) fillBoots(o *planner.Observed, entries []*fleet.Host) {
 	hosts := map[string]*Host{} // keyed by the name in the file
@@ -145,23 +135,5 @@ func (r *reader) fillSecrets(o *planner.Observed, entries []*fleet.Host) {
 	o.KV = r.KV
 	if o.KV == openbao.KVVersion2 {
 		o.SecretExists = r.Secrets.requireIfAllowed(r.bao)
-	}
-}
-
-// fillKeylime adds the Keylime records if the file uses Keylime. If no host sets the "attest" key, the
-// records are needed only for a warning, so planning continues even if the token may not read them.
-func (r *reader) fillKeylime(o *planner.Observed) {
-	if !slices.ContainsFunc(r.file.Hosts, (*fleet.Host).UsesKeylime) {
-		return
-	}
-	stored := readSection(r.bao, (*openbao.Client).Keylime)
-	if slices.ContainsFunc(r.file.Hosts, func(h *fleet.Host) bool { return h.Attest != fleet.Unset }) {
-		r.bao.Fail(stored.Err)
-	}
-	o.Keylime = keylimestatus.NewAttestations(stored.requireIfAllowed(r.bao))
-	o.KeylimeUnsupported = stored.Value == nil && stored.Err == nil
-	if slices.ContainsFunc(r.file.Hosts, func(h *fleet.Host) bool { return h.RequireAttestation == fleet.On }) {
-		o.UnattestedPolicy = r.bao.PolicyText(keylimestate.UnattestedPolicy)
-		o.Accessor = r.bao.Accessor
 	}
 }
