@@ -46,6 +46,7 @@ func TestJoin(t *testing.T) {
 	t.Run("rollback", func(t *testing.T) { testRollbackRemovesOnlyNewState(t, sim) })
 	t.Run("successor", func(t *testing.T) { testPredecessorStaysUntilSuccessorWorks(t, sim) })
 	t.Run("delete", func(t *testing.T) { testDeletionChecksUseAgain(t, sim) })
+	t.Run("restricted", func(t *testing.T) { testRestrictedHostKeepsPredecessor(t, sim) })
 	t.Run("units", func(t *testing.T) { testRollbackRestoresUnits(t, sim) })
 	t.Run("record", func(t *testing.T) { testRecordFollowsConfig(t, sim) })
 	t.Run("continue", func(t *testing.T) { testContinue(t, sim) })

@@ -41,6 +41,8 @@ type joinFixture struct {
 
 	logins    atomic.Int32 // number of logins that still succeed
 	isPending atomic.Bool  // whether the other logins wait for approval
+
+	isRestricted atomic.Bool // whether a login gets the token of an unattested host
 }
 
 // newJoinFixture must run in namespaces that have a private /etc.
@@ -82,7 +84,11 @@ func (f *joinFixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}})
 	case "/v1/auth/tpm/login":
 		if f.logins.Add(-1) >= 0 {
-			fmt.Fprintln(w, `{"data": {}, "auth": {"client_token": "b.token", "lease_duration": 600, "metadata": {"host": "web"}}}`)
+			metadata := `"host": "web"`
+			if f.isRestricted.Load() {
+				metadata += `, "unattested": "given-up"`
+			}
+			fmt.Fprintf(w, `{"data": {}, "auth": {"client_token": "b.token", "lease_duration": 600, "metadata": {%s}}}`, metadata)
 			return
 		}
 		rule := attest.RuleBootPolicy
@@ -158,6 +164,21 @@ func (f *joinFixture) installNamedCertificate(name string) {
 			Name: name, Profile: config.General, Usage: x509.ExtKeyUsageClientAuth,
 			Chain: chain, Key: key, CA: ca.Bundle(), Service: install.Service{Action: config.ActionNone},
 		}},
+	}}, func(install.Stage) {}))(t)
+	must.OK(t, deliveries[0].Err)
+}
+
+// installKeylimeCertificate installs the certificate of Keylime's tenant, which needs no service.
+func (f *joinFixture) installKeylimeCertificate() {
+	t := f.t
+	must.OK(t, os.MkdirAll("/etc/keylime", 0o755))
+	nstest.Mount(t, "tmpfs", "/etc/keylime", "tmpfs", 0, "mode=0755")
+	writeFile(t, "/etc/keylime/tenant.conf", "[tenant]\n")
+	ca := testca.New(t, "keylime")
+	chain, key := ca.Issue(t, testca.LeafOptions{Name: "tenant.example.test", Usages: testca.ClientUsage()})
+	deliveries := must.Get(install.Deliver(t.Context(), []install.Order{{
+		Installer: &install.Installer{Set: install.KeylimeSet},
+		Items:     []install.Item{{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: ca.Bundle()}},
 	}}, func(install.Stage) {}))(t)
 	must.OK(t, deliveries[0].Err)
 }

@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/systemdtest"
@@ -59,6 +60,38 @@ func testDeletionChecksUseAgain(t *testing.T, sim *tpmsim.TPM) {
 				t.Errorf("got the error %v", err)
 			}
 			wantExists(t, installedCertificate, tc.wantKept)
+		})
+	}
+}
+
+// A restricted host may finish an update without its new certificates, unless the update deletes an old one.
+func testRestrictedHostKeepsPredecessor(t *testing.T, sim *tpmsim.TPM) {
+	for name, tc := range map[string]struct {
+		remove    []string
+		wantError string
+	}{
+		"adds":     {},
+		"replaces": {remove: []string{"tls-client"}, wantError: "restricts this host"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newJoinFixture(t, sim)
+			f.published.KeylimeClients = &joindoc.Mount{Path: config.DefaultClientPath, Root: newRootPEM(t, "clients")}
+			f.publish("keylime")
+			f.mustJoin()
+			f.installCertificate()
+			f.installKeylimeCertificate()
+			f.systemd.SetUnit("web.service", systemdtest.Properties{"ActiveState": "inactive"})
+			text := string(must.Get(os.ReadFile(f.ConfigPath))(t)) + webTable
+			edits := must.Get(documentEdits(&f.published, []string{"tenant"}, f.joinFile("")))(t)
+			writeFile(t, f.ConfigPath, must.Get(applyEdits(text, edits...))(t))
+
+			f.isRestricted.Store(true)
+			f.Command.Programs = []string{"successor"}
+			f.Settings = must.Get(settings.Parse("[profile.successor]\nfiles.directory = '/var/lib/successor'"))(t)
+			f.Remove = tc.remove
+			_, err := f.Run(t.Context())
+			wantError(t, err, tc.wantError)
+			wantExists(t, installedCertificate, true)
 		})
 	}
 }
