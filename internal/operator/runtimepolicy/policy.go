@@ -52,9 +52,15 @@ func Add(ctx context.Context, name string, in Inputs) (Result, error) {
 	return runChange(ctx, name, in, (*change).add)
 }
 
+// A policyStore reads and writes the verifier's policies. [keylimetenant.Tenant] implements it.
+type policyStore interface {
+	Policy(ctx context.Context, name string) ([]byte, error)
+	StorePolicy(ctx context.Context, name string, policy []byte, exists bool) error
+}
+
 // A change is one write of a policy.
 type change struct {
-	tenant   *keylimetenant.Tenant
+	tenant   policyStore
 	name     string
 	keyFiles []string
 	wanted   rules // from the inputs

@@ -5,6 +5,7 @@ package runtimepolicy
 import (
 	"context"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -36,6 +37,51 @@ func TestConcurrentChangeIsRefused(t *testing.T) {
 	}
 	must.OK(t, lock.Close())
 	must.OK(t, must.Get(lockPolicy("base"))(t).Close())
+}
+
+// A fakeVerifier holds policies by name.
+type fakeVerifier map[string]string
+
+func (v fakeVerifier) Policy(_ context.Context, name string) ([]byte, error) {
+	return []byte(v[name]), nil
+}
+
+func (v fakeVerifier) StorePolicy(_ context.Context, name string, policy []byte, _ bool) error {
+	v[name] = string(policy)
+	return nil
+}
+
+// If keylime-policy drops an entry, storing its output would make healthy hosts fail attestation.
+func TestIncompletePolicyIsNotStored(t *testing.T) {
+	const (
+		existing = `{"digests": {"/old": ["00"]}}`
+		added    = `{"digests": {"/new": ["11"]}}`
+		merged   = `{"digests": {"/old": ["00"], "/new": ["11"]}}`
+	)
+	for name, tc := range map[string]struct {
+		built, wantStored string
+		wantError         bool
+	}{
+		"complete":           {built: merged, wantStored: merged},
+		"lacks an old entry": {built: added, wantStored: existing, wantError: true},
+		"lacks a new entry":  {built: `{"digests": {"/old": ["00"], "/new": []}}`, wantStored: existing, wantError: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			t.Setenv("XDG_CACHE_HOME", dir)
+			t.Setenv("PATH", dir)
+			// The arguments begin with "create runtime --output FILE".
+			writeFile(t, filepath.Join(dir, "keylime-policy"), "#!/bin/sh\nprintf %s '"+tc.built+`' >"$4"`, 0o755)
+			verifier := fakeVerifier{"base": existing}
+			c := &change{tenant: verifier, name: "base", wanted: must.Get(parsePolicy([]byte(added)))(t)}
+			if _, err := c.add(t.Context()); (err != nil) != tc.wantError {
+				t.Errorf("got the error %v", err)
+			}
+			if got := verifier["base"]; got != tc.wantStored {
+				t.Errorf("the verifier has %s, want %s", got, tc.wantStored)
+			}
+		})
+	}
 }
 
 func TestExclusionsAvoidPublicDirectories(t *testing.T) {
