@@ -355,6 +355,25 @@ func TestTidyRemovesOldPendingEntries(t *testing.T) {
 	})
 }
 
+// Tidy scans without a lock, so a record can be replaced between the scan and the deletion.
+func TestTidyKeepsRecordThatIsNoLongerStale(t *testing.T) {
+	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
+		const key = pendingPrefix + "tpm"
+		ctx, now := t.Context(), time.Now()
+		must.OK(t, save(ctx, f.storage, key, &pendingTPM{FirstSeen: now.Add(-2 * maxPendingAge)}))
+		storage := &hookStorage{Storage: f.storage, key: key, hook: func() {
+			must.OK(t, save(ctx, f.storage, key, &pendingTPM{FirstSeen: now}))
+		}}
+		if removed := must.Get(f.backend.tidyAll(ctx, storage))(t)["pending"]; removed != 0 {
+			t.Errorf("removed %v", removed)
+		}
+		record := must.Get(load[pendingTPM](ctx, f.storage, key))(t)
+		if record == nil || !record.FirstSeen.Equal(now) {
+			t.Errorf("got %+v, want the new record", record)
+		}
+	})
+}
+
 func TestDeniedAKIsBlockedWithAnyEK(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
 		tpm := f.newTPM()
