@@ -220,8 +220,6 @@ func residentTLSCertificate(t *testing.T, f *fixture, signers *Signers, text []b
 		t.Fatal(err)
 	}
 	template := *f.leaf
-	template.NotBefore = time.Now().Add(-time.Minute)
-	template.NotAfter = time.Now().Add(time.Hour)
 	template.ExtKeyUsage = []x509.ExtKeyUsage{usage}
 	leaf := f.intermediate.issue(t, &template, signer.Public())
 	return tls.Certificate{
@@ -243,15 +241,16 @@ func TestMutualTLSWithResidentKeys(t *testing.T) {
 	f := newFixture(t)
 	pool := x509.NewCertPool()
 	pool.AddCert(f.root.cert)
+	fixtureTime := func() time.Time { return now }
 	for _, version := range []uint16{tls.VersionTLS13, tls.VersionTLS12} {
 		t.Run(tls.VersionName(version), func(t *testing.T) {
 			server := &tls.Config{
 				Certificates: []tls.Certificate{residentTLSCertificate(t, f, signers, serverText, x509.ExtKeyUsageServerAuth)},
-				ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: pool, MinVersion: version, MaxVersion: version,
+				ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: pool, MinVersion: version, MaxVersion: version, Time: fixtureTime,
 			}
 			client := &tls.Config{
 				Certificates: []tls.Certificate{residentTLSCertificate(t, f, signers, clientText, x509.ExtKeyUsageClientAuth)},
-				RootCAs:      pool, ServerName: "verifier.keylime.example", MinVersion: version, MaxVersion: version,
+				RootCAs:      pool, ServerName: "verifier.keylime.example", MinVersion: version, MaxVersion: version, Time: fixtureTime,
 			}
 			runHandshakes(t, server, client, 20)
 		})

@@ -40,7 +40,7 @@ func (f *fleetFixture) lastSeen(host string) string {
 // new process then reads them from storage.
 func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, f *fleetFixture) {
-		now := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+		now := time.Now().UTC().Truncate(time.Second)
 		f.backend.wallClock = func() time.Time { return now }
 		tpm := f.newTPM()
 		f.enrol("spire", tpm)
@@ -52,7 +52,7 @@ func TestLastSeenIsFlushedPeriodically(t *testing.T) {
 			f.mustLogin(tpm, loginAs(methodAllowList))
 		}
 		f.wantStorageUnchanged(before)
-		const seen = "2030-01-02T03:04:55Z"
+		seen := now.Format(time.RFC3339)
 		if got := f.lastSeen("spire"); got != seen {
 			t.Errorf("last seen %s", got)
 		}
