@@ -231,19 +231,34 @@ const (
 // process must run the service's program. It must also have started before the file was written,
 // because otherwise the PID has been reused.
 func (s Spec) fromPIDFile() (process, bool) {
+	p, err := s.readPIDFile()
+	return p, err == nil
+}
+
+// oldPIDFileHint names the clock, because a process's start time is computed from the current time, while
+// a file keeps the time at which it was written.
+const oldPIDFileHint = "the PID file seems older than its process, as happens after the clock has jumped forward. " +
+	"Restart the service, so that it writes the file again"
+
+// readPIDFile is like fromPIDFile, but returns [ErrNotRunning], with a hint if only the file's age is wrong.
+func (s Spec) readPIDFile() (process, error) {
 	text, info, readErr := safefs.ReadFileChecked(filepath.Join(s.Root, s.PIDFile), maxPIDFileSize, checkRootOwned)
 	pid, parseErr := strconv.Atoi(strings.TrimSpace(string(text)))
 	if readErr != nil || parseErr != nil {
-		return process{}, false
+		return process{}, ErrNotRunning
 	}
 	p, err := readProcess(pid)
 	if err != nil || p.isZombie() || isProtected(p) || !p.runsProgram(s.Program) {
-		return process{}, false
+		return process{}, ErrNotRunning
 	}
-	if started, err := p.startTime(); err != nil || started.After(info.ModTime().Add(startTimeSlack)) {
-		return process{}, false
+	started, err := p.startTime()
+	if err != nil {
+		return process{}, ErrNotRunning
 	}
-	return p, true
+	if started.After(info.ModTime().Add(startTimeSlack)) {
+		return process{}, errhint.Errorf(oldPIDFileHint, "%w", ErrNotRunning)
+	}
+	return p, nil
 }
 
 func checkRootOwned(info fs.FileInfo) error { return safefs.CheckRootOwned(info.Name(), info) }

@@ -104,9 +104,10 @@ func (r *ReloadOnly) Reload(ctx context.Context, reload Reload) error {
 	if len(reload.Command) > 0 {
 		return reload.run(ctx, r.spec.Root)
 	}
-	p, found := r.spec.fromPIDFile()
-	if !found {
-		return errhint.Errorf("correct pid_file in [certificate.service]", "%s: %s does not contain the PID of this program", r.spec.Program, r.spec.PIDFile)
+	p, err := r.spec.readPIDFile()
+	if err != nil {
+		hint := cmp.Or(errhint.Of(err), "correct pid_file in [certificate.service]")
+		return errhint.Errorf(hint, "%s: %s does not contain the PID of this program", r.spec.Program, r.spec.PIDFile)
 	}
 	return p.signal(reloadSignals[reload.Signal])
 }
@@ -138,8 +139,11 @@ func (r *ReloadOnly) Since(ctx context.Context) (time.Time, error) {
 // Alive returns an error if a PID file is configured and does not name a running process of the
 // service. Without a PID file, it always returns nil.
 func (r *ReloadOnly) Alive(context.Context) error {
-	if _, found := r.spec.fromPIDFile(); !found && r.spec.PIDFile != "" && r.spec.Program != "" {
-		return fmt.Errorf("%s: %w", r.spec.PIDFile, ErrNotRunning)
+	if !Observable(r) {
+		return nil
+	}
+	if _, err := r.spec.readPIDFile(); err != nil {
+		return fmt.Errorf("%s: %w", r.spec.PIDFile, err)
 	}
 	return nil
 }

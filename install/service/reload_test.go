@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // writeScript writes an executable shell script and returns its path.
@@ -137,6 +138,12 @@ func TestReloadSignalsProcessInPIDFile(t *testing.T) {
 	since, err := s.Since(t.Context())
 	if err != nil || time.Since(since) > time.Minute || time.Since(since) < 0 {
 		t.Errorf("since %v, %v", since, err)
+	}
+	backdate(t, pidFile) // the same effect as a clock that jumps forward
+	for _, err := range []error{s.Reload(t.Context(), Reload{}), s.Alive(t.Context())} {
+		if hint := errhint.Of(err); hint != oldPIDFileHint {
+			t.Errorf("with an old PID file: got %v and the hint %q", err, hint)
+		}
 	}
 	writeFile(t, pidFile, fmt.Sprint(os.Getpid()), 0o644)
 	if err := errors.Join(s.Reload(t.Context(), Reload{}), s.Alive(t.Context())); err == nil {
