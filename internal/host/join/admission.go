@@ -88,8 +88,11 @@ func (j *Join) retry(ctx context.Context, logMessage string, attempt func() erro
 	start := time.Now()
 	for {
 		err := attempt()
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
 		isPending := errors.Is(err, ErrWaiting)
-		if err == nil || ctx.Err() != nil || !isPending && !isRetryable(err) {
+		if !isPending && !isRetryable(err) {
 			return err
 		}
 		delay := max(delays.NextBackOff(), min(asServerError(err).RetryAfter, maxRetryAfter))

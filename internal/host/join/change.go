@@ -129,11 +129,7 @@ func editConfig(want request, has facts, before *config.Config, r removals) (*ch
 	}
 	c := &change{configText: has.text, settings: settings.Diff{Record: record}}
 	if want.Settings != nil {
-		// A certificate that stays installed keeps its settings, even if it is no longer listed.
-		mayPrune := func(k settings.Key) bool {
-			isConfigured := slices.ContainsFunc(before.Certificates, func(c config.Certificate) bool { return c.ProfileName() == k.Name })
-			return want.Prune && (k.Table == settings.Secret || !isConfigured || want.lists(k.Name) || r.drops(k.Name))
-		}
+		mayPrune := func(k settings.Key) bool { return mayPruneSetting(k, want, before, r) }
 		if err := c.mergeSettings(d, want, has, mayPrune); err != nil {
 			return nil, err
 		}
@@ -151,6 +147,22 @@ func editConfig(want request, has facts, before *config.Config, r removals) (*ch
 		err = checkProfileFiles(c.config)
 	}
 	return c, err
+}
+
+// mayPruneSetting reports whether a setting that has left the fleet file may be removed from the host.
+func mayPruneSetting(k settings.Key, want request, before *config.Config, r removals) bool {
+	switch {
+	case !want.Prune:
+		return false
+	case k.Table == settings.Secret:
+		return true
+	case want.lists(k.Name):
+		return true
+	case r.drops(k.Name):
+		return true
+	}
+	// A certificate that stays installed keeps its settings, even if it is no longer listed.
+	return !slices.ContainsFunc(before.Certificates, func(c config.Certificate) bool { return c.ProfileName() == k.Name })
 }
 
 func (c *change) mergeSettings(d *tomledit.Document, want request, has facts, mayPrune func(settings.Key) bool) error {
@@ -192,17 +204,7 @@ func checkUniqueNames(has facts, c *config.Config) error {
 
 func (c *change) planRenewals(want request, has facts, before *config.Config) {
 	for _, cert := range c.config.Certificates {
-		if slices.Contains(trustProfiles, cert.Profile) || want.removes(&cert) {
-			continue
-		}
-		old := findCertificate(before, cert.Name)
-		isChanged := old == nil || old.ProfileName() != cert.ProfileName() || agent.SetFingerprint(before, old) != agent.SetFingerprint(c.config, &cert)
-		// Keylime's services also trust the CA of their clients.
-		hasNewRoots := slices.Contains(want.changedRoots, filepath.Base(cert.Anchor)) || inKeylimeSet(cert) && len(want.changedRoots) > 0
-		profile, _ := program.CertificateByProfile(cert.ProfileName())
-		// An unlisted certificate may have lost its PKI role, and would then be outdated forever.
-		isDue := slices.Contains(has.outdated, cert.Name) && (want.lists(cert.ProfileName()) || cert.Usage() == config.UsageRoot)
-		if isChanged || hasNewRoots || isDue || slices.Contains(want.Renew, profile.Name) {
+		if c.needsRenewal(&cert, want, has, before) {
 			c.renew = append(c.renew, cert.Name)
 			c.addUnit(agent.UnitOf(&cert))
 		}
@@ -212,6 +214,34 @@ func (c *change) planRenewals(want request, has facts, before *config.Config) {
 			c.addUnit(secret.Service.Unit)
 		}
 	}
+}
+
+// needsRenewal reports whether the change renews cert, which is a certificate of the new agent.toml.
+func (c *change) needsRenewal(cert *config.Certificate, want request, has facts, before *config.Config) bool {
+	old := findCertificate(before, cert.Name)
+	profile, _ := program.CertificateByProfile(cert.ProfileName())
+	switch {
+	case slices.Contains(trustProfiles, cert.Profile):
+		return false
+	case want.removes(cert):
+		return false
+	case old == nil:
+		return true
+	case old.ProfileName() != cert.ProfileName():
+		return true
+	case agent.SetFingerprint(before, old) != agent.SetFingerprint(c.config, cert):
+		return true
+	case slices.Contains(want.changedRoots, filepath.Base(cert.Anchor)):
+		return true
+	case inKeylimeSet(*cert) && len(want.changedRoots) > 0: // Keylime's services also trust the CA of their clients
+		return true
+	case slices.Contains(want.Renew, profile.Name):
+		return true
+	case slices.Contains(has.outdated, cert.Name):
+		// An unlisted certificate may have lost its PKI role, and would then be outdated forever.
+		return want.lists(cert.ProfileName()) || cert.Usage() == config.UsageRoot
+	}
+	return false
 }
 
 func (c *change) addUnit(unit string) {

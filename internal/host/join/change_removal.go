@@ -62,12 +62,23 @@ func (c Customization) removes(cert *config.Certificate) bool {
 
 // takesOver reports whether two profiles describe the same directory of the same service.
 func takesOver(added, old *config.Certificate) bool {
-	return old.Profile == config.General && added.Files.Folder == old.Files.Folder && added.Usage() == old.Usage() && agent.UnitOf(added) == agent.UnitOf(old)
+	switch {
+	case old.Profile != config.General:
+		return false
+	case added.Files.Folder != old.Files.Folder:
+		return false
+	case added.Usage() != old.Usage():
+		return false
+	}
+	return agent.UnitOf(added) == agent.UnitOf(old)
 }
 
 func overlaps(a, b *config.Certificate) bool {
+	if a.Profile != config.General || b.Profile != config.General {
+		return false
+	}
 	dirA, dirB := a.Files.Folder+"/", b.Files.Folder+"/"
-	return a.Profile == config.General && b.Profile == config.General && (strings.HasPrefix(dirA, dirB) || strings.HasPrefix(dirB, dirA))
+	return strings.HasPrefix(dirA, dirB) || strings.HasPrefix(dirB, dirA)
 }
 
 // checkDeletable returns the reason why the files of certs must stay, or nil. added lists the new
@@ -77,13 +88,7 @@ func checkDeletable(want request, has facts, added []config.Certificate, certs .
 		if err := want.held[c.Name]; err != nil {
 			return err
 		}
-		unit := agent.UnitOf(&c)
-		err, isObserved := has.use[c.Name]
-		willStart := unit != "" && slices.ContainsFunc(added, func(other config.Certificate) bool { return agent.UnitOf(&other) == unit && !overlaps(&other, &c) })
-		if !isObserved || err == nil && willStart {
-			err = agent.ErrMayBeInUse
-		}
-		switch {
+		switch err := has.expectedUse(&c, added); {
 		case want.allowsDeletion(err):
 		case errors.Is(err, agent.ErrMayBeInUse):
 			return fmt.Errorf("%w. Once the service's configuration no longer names these files, run %s", err, has.applyCommand("--prune --force"))
@@ -94,10 +99,33 @@ func checkDeletable(want request, has facts, added []config.Certificate, certs .
 	return nil
 }
 
+// expectedUse is like [agent.Agent.CheckUnused], but allows for the start of the added certificates' services.
+func (f facts) expectedUse(c *config.Certificate, added []config.Certificate) error {
+	use, isObserved := f.use[c.Name]
+	unit := agent.UnitOf(c)
+	switch {
+	case !isObserved:
+		return agent.ErrMayBeInUse
+	case use != nil:
+		return use
+	case unit == "":
+		return nil
+	}
+	for _, other := range added {
+		if agent.UnitOf(&other) == unit && !overlaps(&other, c) {
+			return agent.ErrMayBeInUse
+		}
+	}
+	return nil
+}
+
 // allowsDeletion reports whether files may be deleted, given the result of
 // [agent.Agent.CheckUnused].
 func (c Customization) allowsDeletion(use error) bool {
-	return use == nil || c.Force && errors.Is(use, agent.ErrMayBeInUse)
+	if errors.Is(use, agent.ErrMayBeInUse) {
+		return c.Force
+	}
+	return use == nil
 }
 
 // drops reports whether a profile leaves agent.toml.
@@ -131,8 +159,7 @@ func (c *change) planDeletions(want request, has facts, before *config.Config, r
 		}
 	}
 	for _, old := range before.Certificates {
-		next := findCertificate(c.config, old.Name)
-		if next == nil || next.Files.Folder == old.Files.Folder || !slices.Contains(has.installed, old.Name) || slices.Contains(c.vacate, old.Name) {
+		if !c.leavesFilesBehind(&old, has) {
 			continue
 		}
 		if !want.Prune {
@@ -147,9 +174,30 @@ func (c *change) planDeletions(want request, has facts, before *config.Config, r
 	return nil
 }
 
+// leavesFilesBehind reports whether old gets another directory, and nothing deletes its current files yet.
+func (c *change) leavesFilesBehind(old *config.Certificate, has facts) bool {
+	switch next := findCertificate(c.config, old.Name); {
+	case next == nil:
+		return false
+	case next.Files.Folder == old.Files.Folder:
+		return false
+	case slices.Contains(c.vacate, old.Name):
+		return false
+	}
+	return slices.Contains(has.installed, old.Name)
+}
+
 // isInTheWay reports whether a configuration needs the directory or the certificate set of old.
 func isInTheWay(old *config.Certificate, next *config.Config) bool {
-	return slices.ContainsFunc(next.Certificates, func(c config.Certificate) bool {
-		return c.Name == old.Name || overlaps(&c, old) || inKeylimeSet(c) && inKeylimeSet(*old)
-	})
+	for _, c := range next.Certificates {
+		switch {
+		case c.Name == old.Name:
+			return true
+		case overlaps(&c, old):
+			return true
+		case inKeylimeSet(c) && inKeylimeSet(*old):
+			return true
+		}
+	}
+	return false
 }

@@ -123,7 +123,10 @@ func (d *configDir) readStage() (stage, []byte, error) {
 		return stageNotJoined, nil, err
 	}
 	name, currentStage := documentName, stageJoined
-	if !files[documentName] && !files[draftName] && (files[backupName] || files[markerNoConfig]) {
+	switch {
+	case files[documentName]: // a join has finished
+	case files[draftName]: // the new agent.toml is not in place yet
+	case files[backupName], files[markerNoConfig]:
 		name, currentStage = joiningDocumentName, stageJoining
 	}
 	if !files[name] {

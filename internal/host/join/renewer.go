@@ -56,10 +56,18 @@ func (r *renewer) close() {
 	}
 }
 
+// wasDown reports whether the unit was inactive or failed before the join.
+func (r *renewer) wasDown() bool {
+	return r.initialState == "inactive" || r.initialState == "failed"
+}
+
 // stop stops the unit if it is running or trying to start, so that it does not install certificates
 // at the same time as the join.
 func (r *renewer) stop(ctx context.Context) error {
-	if r == nil || !r.startAttempted && (r.initialState == "inactive" || r.initialState == "failed") {
+	if r == nil {
+		return nil
+	}
+	if r.wasDown() && !r.startAttempted {
 		return nil
 	}
 	return r.unit.Stop(ctx)
@@ -69,7 +77,7 @@ func (r *renewer) stop(ctx context.Context) error {
 // disk. It skips the restart if the unit was initially inactive or failed.
 func (r *renewer) restore(ctx context.Context) error {
 	err := service.DaemonReload(ctx)
-	if r == nil || r.initialState == "inactive" || r.initialState == "failed" {
+	if r == nil || r.wasDown() {
 		return err
 	}
 	restartErr := r.unit.Restart(ctx)

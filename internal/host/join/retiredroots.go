@@ -117,7 +117,12 @@ func (j *Join) checkListenerCAs(h *hostState, p *plan, current []*x509.Certifica
 		}
 	}
 	removed := x509util.Subtract(current, offered)
-	if len(removed) > 0 && len(offered) > 0 && slices.Contains(retired, joindoc.Digest(p.rawDocument)) && !slices.ContainsFunc(offered, isNamed) {
+	switch {
+	case len(removed) == 0, len(offered) == 0:
+		return nil
+	case slices.ContainsFunc(offered, isNamed): // the operator goes back on purpose
+		return nil
+	case slices.Contains(retired, joindoc.Digest(p.rawDocument)):
 		return errhint.Errorf(hint+x509util.Fingerprint(offered[0]), "this host has already replaced the join document, which lacks the newer listener CA %q", removed[0].Subject.CommonName)
 	}
 	return nil

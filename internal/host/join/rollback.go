@@ -32,8 +32,11 @@ func (j *Join) rollBackUpdate(ctx context.Context, h *hostState, s *snapshot, up
 		}
 	}
 	err := h.revert(s)
-	if err != nil || updated == nil && !s.vacates {
+	if err != nil {
 		return h.rollbackError(ctx, cause, err, s)
+	}
+	if updated == nil && !s.vacates { // no certificate or service was touched
+		return h.rollbackError(ctx, cause, nil, s)
 	}
 	if s.checkpoint != nil {
 		s.checkpoint.Restore(ctx)
@@ -184,9 +187,14 @@ func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
 // agent state.
 func neverRenewed(markers map[string]bool) bool {
 	current, err := rollbackMarkers()
-	_, noSets := current[markerNoCertificates]
+	if err != nil {
+		return false
+	}
+	if _, noSets := current[markerNoCertificates]; !noSets {
+		return false
+	}
 	_, noState := current[markerNoState]
-	return err == nil && noSets && (noState || !markers[markerNoState])
+	return noState || !markers[markerNoState]
 }
 
 // rollbackError adds the outcome of the rollback to the error that caused it. It says "undone" only if

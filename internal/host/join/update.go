@@ -135,15 +135,27 @@ func checkChangedSecrets(statuses []secrets.Status, diff settings.Diff) error {
 
 // restartRenewer makes omen-agent.service use an update.
 func (j *Join) restartRenewer(ctx context.Context, h *hostState, p *plan, updated *agent.Agent) error {
-	onlyRenews := len(j.Renew) > 0 && !p.changesConfig && p.keepsCAFiles(h) && !h.hasUnfinishedJoin
 	switch {
-	case onlyRenews || h.renewer == nil:
+	case j.onlyRenews(h, p), h.renewer == nil:
 		updated.WakeDaemon()
 		return nil
 	case j.KeepStopped && h.renewer.initialState == "inactive":
 		return service.DaemonReload(ctx)
 	}
 	return h.renewer.startAndEnable(ctx)
+}
+
+// onlyRenews reports whether an update renews certificates, and changes nothing that omen-agent.service has loaded.
+func (j *Join) onlyRenews(h *hostState, p *plan) bool {
+	switch {
+	case len(j.Renew) == 0:
+		return false
+	case p.changesConfig:
+		return false
+	case h.hasUnfinishedJoin:
+		return false
+	}
+	return p.keepsCAFiles(h)
 }
 
 // finishUpdate takes the steps that cannot be rolled back.
