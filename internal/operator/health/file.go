@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
@@ -21,7 +22,7 @@ func (c *checker) compareWithFleetFile(h *host) {
 	if entry == nil {
 		return
 	}
-	if h.Report != nil && h.Report.SettingsDigest != entry.Settings.Digest() {
+	if r := h.LastReport(); r != nil && condition.OfSettings(r, entry.Settings, condition.SettingsOptions{}).Differs {
 		c.add(Warning, StepInstall, h.Name, "The host's settings differ from %s.", c.File.File).withCommand(applyCommand)
 	}
 	for _, wanted := range entry.Certificates() {
