@@ -4,6 +4,7 @@ package snapshot
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -105,13 +106,28 @@ func (s selection) loadCertificates(bao *openbao.Client, hosts []*Host) {
 			}
 		}
 	}
-	resolver := newReportResolver(bao)
-	openbao.ParallelMap(hosts, func(h *Host) bool {
+	applyReports(bao, hosts)
+}
+
+// applyReports makes [Host.Certificates] describe the certificates that the hosts have installed.
+func applyReports(bao *openbao.Client, hosts []*Host) {
+	unread := map[*Certificate]certificateRef{}
+	for _, h := range hosts {
 		for _, c := range h.Certificates {
-			c.applyReport(resolver, h.Report)
+			if serial, needsLookup := c.applyReport(h.Report); needsLookup {
+				unread[c] = certificateRef{mount: c.PKIRole.Mount, serial: serial}
+			}
 		}
-		return true
-	})
+	}
+	found := lookUpReported(bao, slices.Collect(maps.Values(unread)))
+	resolver := newReportResolver(bao)
+	for _, h := range hosts {
+		for _, c := range h.Certificates {
+			if ref, ok := unread[c]; ok {
+				c.applyStored(resolver, h.Report, ref.serial, found[ref])
+			}
+		}
+	}
 }
 
 // needsSearch reports whether the serial numbers in the host's report are not enough to assess it.
@@ -152,15 +168,15 @@ func (h *Host) ReportsWithoutRoles() bool {
 }
 
 // applyReport updates c to describe the certificate that the host has installed, rather than the
-// one that was issued last.
-func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
+// one that was issued last. If needsLookup is true, the caller must complete c with [Certificate.applyStored].
+func (c *Certificate) applyReport(r *openbao.Report) (serial string, needsLookup bool) {
 	if r == nil {
-		return
+		return "", false
 	}
 	entry, configured := r.Find(c.Name)
 	// A manually configured host may report the certificate under a different name.
 	if !configured && r.Document == "" {
-		return
+		return "", false
 	}
 	c.State = cmp.Or(entry.State, report.NotServed)
 	c.Observed = condition.ObservedState(entry, &r.Report)
@@ -173,24 +189,25 @@ func (c *Certificate) applyReport(resolver *reportResolver, r *openbao.Report) {
 	case isLastIssued && !c.PKIRole.AllowIPSANs: // OpenBao's certificate list omits IP addresses
 		c.Installed = &condition.Content{Names: c.lastIssued.Names, Lifetime: c.lastIssued.NotAfter.Sub(c.lastIssued.NotBefore)}
 	case entry.Serial == "" || !c.PKIRole.NoStore:
-		c.loadReportedCertificate(resolver, r, entry.Serial)
+		return entry.Serial, true
 	}
+	return "", false
 }
 
-// loadReportedCertificate reads the certificate that a host reports from OpenBao, and updates c. The serial
+// applyStored updates c from OpenBao's record of the certificate that a host reports. The serial
 // number is empty if the host has no certificate.
-func (c *Certificate) loadReportedCertificate(resolver *reportResolver, r *openbao.Report, serial string) {
+func (c *Certificate) applyStored(resolver *reportResolver, r *openbao.Report, serial string, stored storedCertificate) {
 	last := *c
 	c.Serial = serial
 	c.NotAfter = time.Time{}
 	c.Estimated = false
-	switch stored, revoked := resolver.bao.CertificateStatus(c.PKIRole.Mount, serial); {
-	case stored == nil:
+	switch {
+	case stored.cert == nil:
 		c.Unrecorded = condition.IsUnrecorded(r, serial, c.PKIRole, time.Now())
-	case resolver.belongsTo(c.PKIRole, stored):
-		c.Revoked = revoked
-		c.NotAfter = stored.NotAfter
-		c.Installed = new(condition.ContentOf(stored))
+	case resolver.belongsTo(c.PKIRole, stored.cert):
+		c.Revoked = stored.revoked
+		c.NotAfter = stored.cert.NotAfter
+		c.Installed = new(condition.ContentOf(stored.cert))
 	}
 	if !last.Estimated && last.NotAfter.After(c.NotAfter) {
 		c.UninstalledSerial = last.Serial

@@ -12,11 +12,34 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 )
 
-// reportResolver looks up the certificates whose serial numbers hosts report. A host can report any
+// A certificateRef is a serial number that a host reports, and the PKI mount that should store it.
+type certificateRef struct{ mount, serial string }
+
+// A storedCertificate is OpenBao's record of a certificate.
+type storedCertificate struct {
+	cert    *x509.Certificate
+	revoked bool
+}
+
+// lookUpReported reads reported certificates in parallel. The result omits those that OpenBao does not store.
+func lookUpReported(bao *openbao.Client, refs []certificateRef) map[certificateRef]storedCertificate {
+	results := openbao.ParallelMap(refs, func(ref certificateRef) (s storedCertificate) {
+		s.cert, s.revoked = bao.CertificateStatus(ref.mount, ref.serial)
+		return s
+	})
+	found := map[certificateRef]storedCertificate{}
+	for i, result := range results {
+		if result.cert != nil {
+			found[refs[i]] = result
+		}
+	}
+	return found
+}
+
+// reportResolver attributes the certificates whose serial numbers hosts report. A host can report any
 // serial number, and OpenBao does not record who requested a certificate, so ownership is inferred
 // from the certificate's names.
 type reportResolver struct {
-	bao *openbao.Client
 	// roles lazily reads the PKI roles of all hosts. They are needed only if a certificate does not
 	// match the role that it was reported for.
 	roles func() []*pkirole.Role
@@ -26,7 +49,7 @@ func newReportResolver(bao *openbao.Client) *reportResolver {
 	roles := sync.OnceValue(func() []*pkirole.Role {
 		return bao.Child().Roles(bao.PKIMounts, func(string) bool { return true })
 	})
-	return &reportResolver{bao: bao, roles: roles}
+	return &reportResolver{roles: roles}
 }
 
 // belongsTo reports whether cert really belongs to the host that reported it for the given PKI

@@ -3,11 +3,9 @@
 package snapshot
 
 import (
-	"crypto/x509"
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
@@ -99,27 +97,20 @@ func (r *reader) fillBoots(o *planner.Observed, entries []*fleet.Host) {
 // fillCertificates adds the certificates that joined hosts report. [Host.Certificates] would not do,
 // because a host may still serve a moved name after its PKI role was deleted.
 func (r *reader) fillCertificates(o *planner.Observed) {
-	var reported []report.Certificate
+	var refs []certificateRef
 	for _, h := range r.Hosts {
-		if h.Report != nil && h.Report.Document != "" {
-			reported = append(reported, h.Report.Certificates...)
+		if h.Report == nil || h.Report.Document == "" {
+			continue
+		}
+		for _, c := range h.Report.Certificates {
+			refs = append(refs, certificateRef{mount: o.MountOf(c.Name), serial: c.Serial})
 		}
 	}
-	type stored struct {
-		cert    *x509.Certificate
-		revoked bool
-	}
-	results := openbao.ParallelMap(reported, func(c report.Certificate) (s stored) {
-		s.cert, s.revoked = r.bao.CertificateStatus(o.MountOf(c.Name), c.Serial)
-		return s
-	})
-	for i, result := range results {
-		// Two hosts may report the same serial number for different mounts, and a miss in one mount must
-		// not erase the match from the other.
-		if result.cert != nil {
-			o.InstalledCerts[reported[i].Serial] = result.cert
-			o.RevokedCerts[reported[i].Serial] = result.revoked
-		}
+	// Two hosts may report the same serial number for different mounts. The lookup omits a miss in one
+	// mount, which must not erase the match from the other.
+	for ref, stored := range lookUpReported(r.bao, refs) {
+		o.InstalledCerts[ref.serial] = stored.cert
+		o.RevokedCerts[ref.serial] = stored.revoked
 	}
 }
 
