@@ -153,116 +153,116 @@ func TestCompareScenarios(t *testing.T) {
 		want    []string
 	}{
 		"two hosts": {
-			{twoHostsFile, Options{}, nil, []string{
+			{file: twoHostsFile, want: []string{
 				"+ web3  enrol with TPM sha256-aaaaaaaa…; nginx: add web3.example.test, www.example.test, 10.0.0.3",
 				"+ web4  enrol over SSH (root@web4); nginx: add web4.example.test",
 			}},
-			{twoHostsFile, Options{}, nil, []string{"+ web4  enrol over SSH (root@web4)"}},
-			{twoHostsFile, Options{NoSSH: true}, nil, []string{"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host"}},
-			{twoHostsFile, Options{}, func(observed *Observed) {
+			{file: twoHostsFile, want: []string{"+ web4  enrol over SSH (root@web4)"}},
+			{file: twoHostsFile, options: Options{NoSSH: true}, want: []string{"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host"}},
+			{file: twoHostsFile, mutate: func(observed *Observed) {
 				observed.applyChange(observed.Enrol("web4", attest.TPMID(testTPMID("b"))))
 			},
-				[]string{"~ web4  finish joining over SSH (root@web4)"}},
-			{twoHostsFile, Options{}, func(observed *Observed) {
+				want: []string{"~ web4  finish joining over SSH (root@web4)"}},
+			{file: twoHostsFile, mutate: func(observed *Observed) {
 				observed.Hosts["web4"] = openbao.Host{TPMIDs: observed.Hosts["web4"].TPMIDs, Roles: []string{"omen"}, LastSeen: time.Now()}
-			}, []string{"~ web4  finish joining over SSH (root@web4)"}},
-			{twoHostsFile, Options{}, func(observed *Observed) {
+			}, want: []string{"~ web4  finish joining over SSH (root@web4)"}},
+			{file: twoHostsFile, mutate: func(observed *Observed) {
 				observed.applyChange(mustCompare(t, mustParse(t, twoHostsFile), observed, Options{}).Hosts[0].AfterJoin)
-			}, []string{}},
+			}, want: []string{}},
 		},
 		"this machine": {
-			{localHostFile, Options{IsLocal: isLocal}, nil, []string{"+ web5  enrol on this machine; nginx: add web5.example.test"}},
-			{localHostFile, Options{IsLocal: isLocal}, func(observed *Observed) {
+			{file: localHostFile, options: Options{IsLocal: isLocal}, want: []string{"+ web5  enrol on this machine; nginx: add web5.example.test"}},
+			{file: localHostFile, options: Options{IsLocal: isLocal}, mutate: func(observed *Observed) {
 				observed.applyChange(observed.Enrol("web5", attest.TPMID(testTPMID("b"))))
-			}, []string{"~ web5  finish joining on this machine"}},
+			}, want: []string{"~ web5  finish joining on this machine"}},
 		},
 		"a name moves": {
-			{twoHostsFile, Options{NoSSH: true}, nil, nil},
-			{strings.NewReplacer(`, "www.example.test"`, "", `"web4.example.test"`, `"web4.example.test", "www.example.test"`, "[host.web4]", "[host.web4]\ntpm=\""+testTPMID("b")+"\"").Replace(twoHostsFile), Options{}, nil, []string{
+			{file: twoHostsFile, options: Options{NoSSH: true}},
+			{file: strings.NewReplacer(`, "www.example.test"`, "", `"web4.example.test"`, `"web4.example.test", "www.example.test"`, "[host.web4]", "[host.web4]\ntpm=\""+testTPMID("b")+"\"").Replace(twoHostsFile), want: []string{
 				"~ web3  nginx: remove www.example.test",
 				"+ web4  enrol with TPM sha256-bbbbbbbb…; nginx: add www.example.test",
 			}},
 		},
 		"a name is removed": {
-			{twoHostsFile, Options{NoSSH: true}, nil, nil},
-			{strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), Options{NoSSH: true}, nil, []string{
+			{file: twoHostsFile, options: Options{NoSSH: true}},
+			{file: strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), options: Options{NoSSH: true}, want: []string{
 				"web3 can still request www.example.test for nginx. To remove that, run \"omen apply --prune\"",
 				"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host",
 			}},
-			{strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), Options{NoSSH: true, Prune: true}, nil, []string{
+			{file: strings.Replace(twoHostsFile, `, "www.example.test"`, "", 1), options: Options{NoSSH: true, Prune: true}, want: []string{
 				"~ web3  nginx: remove www.example.test",
 				"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host",
 			}},
 		},
 		"a program is removed": {
-			{twoHostsFile, Options{NoSSH: true}, nil, nil},
-			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{}, nil, []string{
+			{file: twoHostsFile, options: Options{NoSSH: true}},
+			{file: serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", want: []string{
 				"web3 can still request web3.example.test, www.example.test, 10.0.0.3 for nginx. To remove that, run \"omen apply --prune\"",
 			}},
-			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{Prune: true}, nil, []string{
+			{file: serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", options: Options{Prune: true}, want: []string{
 				"~ web3  nginx: remove web3.example.test, www.example.test, 10.0.0.3",
 			}},
-			{serverLine, Options{Prune: true}, nil, []string{"these hosts are not in fleet.toml and stay unchanged: web3"}},
+			{file: serverLine, options: Options{Prune: true}, want: []string{"these hosts are not in fleet.toml and stay unchanged: web3"}},
 		},
 		"an operator changed a role": {
-			{twoHostsFile, Options{NoSSH: true}, nil, nil},
-			{twoHostsFile, Options{NoSSH: true}, func(observed *Observed) { observed.Roles["pki_int/roles/web3.nginx"].Fields["client_flag"] = true }, []string{
+			{file: twoHostsFile, options: Options{NoSSH: true}},
+			{file: twoHostsFile, options: Options{NoSSH: true}, mutate: func(observed *Observed) { observed.Roles["pki_int/roles/web3.nginx"].Fields["client_flag"] = true }, want: []string{
 				"~ web3  nginx: set client_flag to false in the PKI role",
 				"web4 has no TPM ID yet and must join: run \"omen join-command nginx\" here, then run its output on the host",
 			}},
 		},
 		"changed lifetime, TPM and boot mode": {
-			{serverLine + "[host.a]\ntpm=\"" + tpmA + "\"\nnginx=[\"a.test\"]\n", Options{}, nil, nil},
-			{serverLine + "[host.a]\ntpm=\"" + testTPMID("b") + "\"\nttl=\"90m\"\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", Options{}, nil, []string{
+			{file: serverLine + "[host.a]\ntpm=\"" + tpmA + "\"\nnginx=[\"a.test\"]\n"},
+			{file: serverLine + "[host.a]\ntpm=\"" + testTPMID("b") + "\"\nttl=\"90m\"\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", want: []string{
 				"~ a  enrol with TPM sha256-bbbbbbbb…; ban the previous TPM sha256-aaaaaaaa…; nginx: set the certificate lifetime to 1h30m",
 				`the boot state of a is not enforced yet. Run "omen apply" again after its first login`,
 			}},
-			{serverLine + "[host.a]\nboot=\"enforce\"\nttl=\"90m\"\nnginx=[\"a.test\"]\n", Options{}, func(observed *Observed) {
+			{file: serverLine + "[host.a]\nboot=\"enforce\"\nttl=\"90m\"\nnginx=[\"a.test\"]\n", mutate: func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: observed.Hosts["a"].TPMIDs, Roles: []string{"omen"}, LastSeen: time.Now()}
-			}, nil}, // the missing boot check is a drift
-			{serverLine + "[host.a]\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", Options{}, func(observed *Observed) {
+			}}, // the missing boot check is a drift
+			{file: serverLine + "[host.a]\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", mutate: func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: observed.Hosts["a"].TPMIDs, LastSeen: time.Now()}
 				observed.LastBoots["a"] = &openbao.BootVerdict{State: bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "00ff"}}
-			}, []string{"~ a  nginx: set the certificate lifetime to 24h; allow logins with the role omen; refuse logins if the boot state changes"}},
-			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, []string{}},
-			{serverLine + "[host.a]\nboot=\"watch\"\nnginx=[\"a.test\"]\n", Options{}, nil, []string{"~ a  accept any boot state, and only record changes"}},
+			}, want: []string{"~ a  nginx: set the certificate lifetime to 24h; allow logins with the role omen; refuse logins if the boot state changes"}},
+			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\n", want: []string{}},
+			{file: serverLine + "[host.a]\nboot=\"watch\"\nnginx=[\"a.test\"]\n", want: []string{"~ a  accept any boot state, and only record changes"}},
 		},
 		"custom programs": {
-			{customProgramsFile, Options{}, func(observed *Observed) {
+			{file: customProgramsFile, mutate: func(observed *Observed) {
 				observed.Hosts["web3"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.setRole("pki_int/roles/web3.backup", map[string]any{"server_flag": true, "allowed_domains": []any{"backup.test"}})
 				observed.Policies["web3"] = "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n"
-			}, []string{"~ web3  shop: add web3.test; shop-client: add web3.test", foreignRule}}, // the host was set up manually, so it does not join again
-			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\nshop = \"web3.test\"\n", Options{}, nil, []string{
+			}, want: []string{"~ web3  shop: add web3.test; shop-client: add web3.test", foreignRule}}, // the host was set up manually, so it does not join again
+			{file: serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\nshop = \"web3.test\"\n", want: []string{
 				"web3 can still request web3.test for shop-client. To remove that, run \"omen apply --prune\"", foreignRule,
 			}},
-			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{Prune: true}, nil, []string{
+			{file: serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", options: Options{Prune: true}, want: []string{
 				"~ web3  shop: remove web3.test; shop-client: remove web3.test", foreignRule,
 			}},
-			{serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", Options{Prune: true}, func(observed *Observed) {
+			{file: serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\n", options: Options{Prune: true}, mutate: func(observed *Observed) {
 				if observed.Roles["pki_int/roles/web3.backup"] == nil || observed.Policies["web3"] != "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n" {
 					t.Errorf("the operator's role was removed: %v, %s", observed.Roles, observed.Policies["web3"])
 				}
-			}, []string{foreignRule}},
+			}, want: []string{foreignRule}},
 		},
 		"a program is added": {
-			{serverLine + "[host.a]\nnginx=[\"a.test\"]\n", Options{}, nil, nil},
-			{serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", Options{}, func(observed *Observed) {
+			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\n"},
+			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", mutate: func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.Policies["a"] = strings.TrimPrefix(observed.Policies["a"], joiningMarker)
-			}, []string{"~ a  join again over SSH (root@a); apache: add a.test"}},
-			{serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", Options{}, nil, []string{"~ a  finish joining over SSH (root@a)"}},
-			{serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\nshop=[\"a.test\"]\n", Options{NoSSH: true}, nil, []string{
+			}, want: []string{"~ a  join again over SSH (root@a); apache: add a.test"}},
+			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", want: []string{"~ a  finish joining over SSH (root@a)"}},
+			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\nshop=[\"a.test\"]\n", options: Options{NoSSH: true}, want: []string{
 				"~ a  shop: add a.test", "a has a new profile and must join again: run \"omen join-command nginx apache shop\" here, then run its output on the host",
 				"the version of omen-agent on a is unknown. It must be newer than v0.2 to support shop",
 			}},
 		},
 		"a host name is reused": {
-			{twoHostsFile, Options{NoSSH: true}, nil, nil},
-			{serverLine + "[host.web3]\ntpm=\"" + testTPMID("b") + "\"\nnginx=[\"new.test\"]\n", Options{}, func(observed *Observed) {
+			{file: twoHostsFile, options: Options{NoSSH: true}},
+			{file: serverLine + "[host.web3]\ntpm=\"" + testTPMID("b") + "\"\nnginx=[\"new.test\"]\n", mutate: func(observed *Observed) {
 				observed.Policies["web3"] += "path \"*\" { capabilities = [\"sudo\"] }\n"
 				delete(observed.Hosts, "web3")
-			}, []string{
+			}, want: []string{
 				"+ web3  enrol with TPM sha256-bbbbbbbb…; nginx: add new.test; nginx: remove web3.example.test, www.example.test, 10.0.0.3",
 			}},
 		},
@@ -348,27 +348,27 @@ func TestCompareRejectsConflicts(t *testing.T) {
 		mutate func(*Observed)
 		want   string
 	}{
-		"another OpenBao": {twoHostsFile, func(observed *Observed) { observed.Addresses = []string{"https://other.test"} },
-			"fleet.toml:1: server https://bao.example.test:8200 does not match the OpenBao at BAO_ADDR, which hosts reach at https://other.test:443"},
-		"a TPM of another host": {twoHostsFile, func(observed *Observed) { observed.Hosts["old"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}} },
-			"fleet.toml:4: the TPM of host web3 already belongs to host old in OpenBao: to rename the host, add was = \"old\""},
-		"a name of a host that is not in the file": {twoHostsFile, func(observed *Observed) {
+		"another OpenBao": {file: twoHostsFile, mutate: func(observed *Observed) { observed.Addresses = []string{"https://other.test"} },
+			want: "fleet.toml:1: server https://bao.example.test:8200 does not match the OpenBao at BAO_ADDR, which hosts reach at https://other.test:443"},
+		"a TPM of another host": {file: twoHostsFile, mutate: func(observed *Observed) { observed.Hosts["old"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}} },
+			want: "fleet.toml:4: the TPM of host web3 already belongs to host old in OpenBao: to rename the host, add was = \"old\""},
+		"a name of a host that is not in the file": {file: twoHostsFile, mutate: func(observed *Observed) {
 			observed.Hosts["old"] = openbao.Host{}
 			observed.setRole("pki_int/roles/old.nginx", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})
-		}, "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host old through the PKI role pki_int/roles/old.nginx"},
-		"a name in an operator's role": {twoHostsFile, func(observed *Observed) {
+		}, want: "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host old through the PKI role pki_int/roles/old.nginx"},
+		"a name in an operator's role": {file: twoHostsFile, mutate: func(observed *Observed) {
 			observed.Hosts["web3"] = openbao.Host{}
 			observed.setRole("pki_int/roles/web3.server", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})
-		}, "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host web3 through the PKI role pki_int/roles/web3.server"},
-		"a name that the CA may not sign": {twoHostsFile, func(observed *Observed) {
+		}, want: "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host web3 through the PKI role pki_int/roles/web3.server"},
+		"a name that the CA may not sign": {file: twoHostsFile, mutate: func(observed *Observed) {
 			observed.CAChains = chainWith(func(ca *x509.Certificate) { ca.PermittedDNSDomains = []string{"web3.example.test", "www.example.test"} })
-		}, "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test (the CA is valid only for web3.example.test, www.example.test): remove the name"},
-		"no CA for Keylime's clients": {serverLine + "[host.a]\ntenant=[\"a.test\"]\n", func(observed *Observed) { observed.KeylimeClients = nil },
-			"fleet.toml:3: tenant needs a CA for Keylime's clients, but this OpenBao has none: run \"omen init --keylime\" to create it"},
-		"a policy in JSON": {twoHostsFile, func(observed *Observed) {
+		}, want: "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test (the CA is valid only for web3.example.test, www.example.test): remove the name"},
+		"no CA for Keylime's clients": {file: serverLine + "[host.a]\ntenant=[\"a.test\"]\n", mutate: func(observed *Observed) { observed.KeylimeClients = nil },
+			want: "fleet.toml:3: tenant needs a CA for Keylime's clients, but this OpenBao has none: run \"omen init --keylime\" to create it"},
+		"a policy in JSON": {file: twoHostsFile, mutate: func(observed *Observed) {
 			observed.Hosts["web4"] = openbao.Host{}
 			observed.Policies["web4"] = `{"path": {"secret/*": {"capabilities": ["read"]}}}`
-		}, "fleet.toml:6: cannot extend policy omen-host-web4: it is written in JSON: rewrite it in HCL"},
+		}, want: "fleet.toml:6: cannot extend policy omen-host-web4: it is written in JSON: rewrite it in HCL"},
 	} {
 		observed := newEmptyObserved()
 		tc.mutate(observed)

@@ -127,9 +127,9 @@ func TestRejoinAfterRootRotation(t *testing.T) {
 		hostRoot   *x509.Certificate
 		wantRejoin bool
 	}{
-		"announced": {[]*x509.Certificate{oldRoot, nextRoot}, oldRoot, false},
-		"replaced":  {[]*x509.Certificate{nextRoot}, nextRoot, false},
-		"missed":    {[]*x509.Certificate{nextRoot}, oldRoot, true},
+		"announced": {fleetRoots: []*x509.Certificate{oldRoot, nextRoot}, hostRoot: oldRoot, wantRejoin: false},
+		"replaced":  {fleetRoots: []*x509.Certificate{nextRoot}, hostRoot: nextRoot, wantRejoin: false},
+		"missed":    {fleetRoots: []*x509.Certificate{nextRoot}, hostRoot: oldRoot, wantRejoin: true},
 	} {
 		observed := newObservedWithServingHost(t)
 		previous := observed.Document

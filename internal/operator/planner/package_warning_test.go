@@ -23,14 +23,14 @@ func TestPackageWarningsNameEveryPolicyAtRisk(t *testing.T) {
 		options  Options
 		policies []string
 	}{
-		"named policy":   {`attest = "base"`, managed, upgrade, []string{"base"}},
-		"changed policy": {`attest = "next"`, managed, upgrade, []string{"base", "next"}},
-		"drifted policy": {`attest = "base"`, keylimestate.Record{Status: keylimestate.Status{Findings: keylimestate.Findings{Policy: "old"}}}, upgrade, []string{"base", "old"}},
-		"kept policy":    {`attest = true`, kept, upgrade, []string{"omen-kept-1"}},
-		"manual policy":  {``, manual, upgrade, []string{"POLICY"}},
-		"identity only":  {`attest = true`, keylimestate.Record{}, upgrade, nil},
-		"no upgrade":     {`attest = "base"`, managed, Options{NamedHosts: []string{"auth"}}, nil},
-		"no SSH":         {`attest = "base"`, managed, Options{Version: "0.3.0", NoSSH: true}, nil},
+		"named policy":   {line: `attest = "base"`, record: managed, options: upgrade, policies: []string{"base"}},
+		"changed policy": {line: `attest = "next"`, record: managed, options: upgrade, policies: []string{"base", "next"}},
+		"drifted policy": {line: `attest = "base"`, record: keylimestate.Record{Status: keylimestate.Status{Findings: keylimestate.Findings{Policy: "old"}}}, options: upgrade, policies: []string{"base", "old"}},
+		"kept policy":    {line: `attest = true`, record: kept, options: upgrade, policies: []string{"omen-kept-1"}},
+		"manual policy":  {line: ``, record: manual, options: upgrade, policies: []string{"POLICY"}},
+		"identity only":  {line: `attest = true`, record: keylimestate.Record{}, options: upgrade},
+		"no upgrade":     {line: `attest = "base"`, record: managed, options: Options{NamedHosts: []string{"auth"}}},
+		"no SSH":         {line: `attest = "base"`, record: managed, options: Options{Version: "0.3.0", NoSSH: true}},
 	} {
 		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: tc.record}})
 		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}

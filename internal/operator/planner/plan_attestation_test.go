@@ -37,18 +37,18 @@ func TestAttestationResetConditions(t *testing.T) {
 		options Options
 		want    string // expected change; "" if nothing is written
 	}{
-		{`attest = "base"`, keylimestate.Attested, Options{}, ""},
-		{`attest = "base"`, keylimestate.Attested, namedHost, ""},
-		{`attest = "base"`, keylimestate.Failing, Options{}, ""},
-		{`attest = "base"`, keylimestate.Failing, namedHost, "reset"},
-		{`attest = "base"`, keylimestate.Deleted, Options{}, "write"},
-		{`attest = "base"`, keylimestate.Deleted, namedHost, "reset"},
-		{`attest = "next"`, keylimestate.Attested, Options{}, "write"},
-		{`attest = "next"`, keylimestate.Failing, Options{}, "reset"},
-		{`attest = "next"`, keylimestate.Deleted, Options{}, "write"},
-		{``, keylimestate.Attested, Options{}, ""},
-		{``, keylimestate.Attested, Options{Prune: true}, "delete"},
-		{`attest = false`, keylimestate.Attested, Options{}, "delete"},
+		{line: `attest = "base"`, state: keylimestate.Attested},
+		{line: `attest = "base"`, state: keylimestate.Attested, options: namedHost},
+		{line: `attest = "base"`, state: keylimestate.Failing},
+		{line: `attest = "base"`, state: keylimestate.Failing, options: namedHost, want: "reset"},
+		{line: `attest = "base"`, state: keylimestate.Deleted, want: "write"},
+		{line: `attest = "base"`, state: keylimestate.Deleted, options: namedHost, want: "reset"},
+		{line: `attest = "next"`, state: keylimestate.Attested, want: "write"},
+		{line: `attest = "next"`, state: keylimestate.Failing, want: "reset"},
+		{line: `attest = "next"`, state: keylimestate.Deleted, want: "write"},
+		{line: ``, state: keylimestate.Attested},
+		{line: ``, state: keylimestate.Attested, options: Options{Prune: true}, want: "delete"},
+		{line: `attest = false`, state: keylimestate.Attested, want: "delete"},
 	} {
 		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: keylimestate.Record{
 			Settings: &keylimestate.Settings{Policy: "base", Address: "10.0.0.2", Revision: 1},
@@ -81,12 +81,12 @@ func TestPlanWarnsAboutAgentWithoutMTLS(t *testing.T) {
 		observed *Observed
 		want     string
 	}{
-		"without attest":      {"", newObservedWithKeylime(nil, keylimestate.Machine{Agent: passingAgent}), wantCommand},
-		"passing with attest": {"attest = true", newObservedWithKeylime(nil, keylimestate.Machine{Agent: passingAgent}), ""},
-		"failing with attest": {"attest = true", newObservedWithKeylime(nil, keylimestate.Machine{Agent: failingAgent}), wantCommand},
-		"mTLS is on":          {"", newObservedWithKeylime(nil, keylimestate.Machine{Agent: mtlsAgent}), ""},
-		"no agent":            {"", newObservedWithKeylime(nil), ""},
-		"nothing is known":    {"", newEmptyObserved(), "keylime_tenant -c update --uuid UUID -t 10.0.0.2"},
+		"without attest":      {observed: newObservedWithKeylime(nil, keylimestate.Machine{Agent: passingAgent}), want: wantCommand},
+		"passing with attest": {line: "attest = true", observed: newObservedWithKeylime(nil, keylimestate.Machine{Agent: passingAgent})},
+		"failing with attest": {line: "attest = true", observed: newObservedWithKeylime(nil, keylimestate.Machine{Agent: failingAgent}), want: wantCommand},
+		"mTLS is on":          {observed: newObservedWithKeylime(nil, keylimestate.Machine{Agent: mtlsAgent})},
+		"no agent":            {observed: newObservedWithKeylime(nil)},
+		"nothing is known":    {observed: newEmptyObserved(), want: "keylime_tenant -c update --uuid UUID -t 10.0.0.2"},
 	} {
 		warnings := strings.Join(mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), tc.observed, Options{}).Warnings, "\n")
 		if strings.Contains(warnings, "WARNING") != (tc.want != "") || !strings.Contains(warnings, tc.want) {
@@ -122,7 +122,7 @@ func TestNewAttestIsRefusedOnOldVerifier(t *testing.T) {
 	for _, tc := range []struct {
 		version, line string
 		refused       bool
-	}{{"2.1", "attest = true", true}, {"2.1", "", false}, {"2.3", "attest = true", false}, {"2.10", "attest = true", false}} {
+	}{{version: "2.1", line: "attest = true", refused: true}, {version: "2.1", refused: false}, {version: "2.3", line: "attest = true", refused: false}, {version: "2.10", line: "attest = true", refused: false}} {
 		observed := newObservedWithKeylime(nil)
 		observed.Keylime.Poll.APIVersion = tc.version
 		_, err := Compare(mustParse(t, keylimeFleetFile+tc.line), observed, Options{})
@@ -147,17 +147,17 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 		status keylimestate.Status
 		want   string
 	}{
-		{true, keylimestate.Status{State: keylimestate.Attested}, ""},
-		{true, keylimestate.Status{State: keylimestate.Failing}, "omen apply auth"},
-		{false, keylimestate.Status{State: keylimestate.Failing}, "keylime_tenant -c update --uuid u"},
-		{false, keylimestate.Status{State: keylimestate.Failing, Agent: keylimestate.Agent{Push: true}}, "keylime_tenant -c update --uuid u --push-model"},
-		{false, keylimestate.Status{State: keylimestate.GivenUp}, "keylime_tenant -c update --uuid u"},
-		{false, keylimestate.Status{State: keylimestate.GivenUp, Agent: keylimestate.Agent{NoMTLS: true}}, "keylime_tenant -c update --uuid u"},
-		{true, keylimestate.Status{State: keylimestate.GivenUp}, "omen-agent doctor"},
-		{true, keylimestate.Status{State: keylimestate.TimedOut}, "omen-agent doctor"},
-		{true, keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, "keylime_tenant -c regdelete --uuid b"},
-		{true, keylimestate.Status{State: keylimestate.NotAdded, Cause: keylimestate.CauseNoPolicy},
-			"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Attested}},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Failing}, want: "omen apply auth"},
+		{attest: false, status: keylimestate.Status{State: keylimestate.Failing}, want: "keylime_tenant -c update --uuid u"},
+		{attest: false, status: keylimestate.Status{State: keylimestate.Failing, Agent: keylimestate.Agent{Push: true}}, want: "keylime_tenant -c update --uuid u --push-model"},
+		{attest: false, status: keylimestate.Status{State: keylimestate.GivenUp}, want: "keylime_tenant -c update --uuid u"},
+		{attest: false, status: keylimestate.Status{State: keylimestate.GivenUp, Agent: keylimestate.Agent{NoMTLS: true}}, want: "keylime_tenant -c update --uuid u"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.GivenUp}, want: "omen-agent doctor"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.TimedOut}, want: "omen-agent doctor"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, want: "keylime_tenant -c regdelete --uuid b"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.NotAdded, Cause: keylimestate.CauseNoPolicy},
+			want: "keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json"},
 	} {
 		tc.status.UUID = "u"
 		record := keylimestate.Record{Status: tc.status}

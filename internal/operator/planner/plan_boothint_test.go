@@ -32,16 +32,16 @@ func TestBootPlanOmitsKernelOptions(t *testing.T) {
 func TestSignedBootIsNotActivatedOnVolatileOption(t *testing.T) {
 	const snapshot = "rootflags=subvol=@secret/.snapshots/7/snapshot"
 	for _, tc := range []struct{ option, allowed, hint string }{
-		{"root=LABEL=cloudimg-rootfs", "", "update-grub"},
-		{"root=LABEL=other", "", ""},
-		{"ignition.firstboot", "", "reboot the host"},
-		{"ignition.firstboot", "ignition.firstboot", ""},
-		{"ostree=/secret/0", "", `"ostree=*"`},
-		{"ostree=/secret/0", "ostree=/secret/0", `"ostree=*"`},
-		{"ostree=/secret/0", "ostree=*", ""},
-		{snapshot, "", `"rootflags=subvol=*.snapshots/*"`},
-		{snapshot, "rootflags=subvol=*.snapshots/*", ""},
-		{"rootflags=subvol=root", "", ""},
+		{option: "root=LABEL=cloudimg-rootfs", hint: "update-grub"},
+		{option: "root=LABEL=other"},
+		{option: "ignition.firstboot", hint: "reboot the host"},
+		{option: "ignition.firstboot", allowed: "ignition.firstboot"},
+		{option: "ostree=/secret/0", hint: `"ostree=*"`},
+		{option: "ostree=/secret/0", allowed: "ostree=/secret/0", hint: `"ostree=*"`},
+		{option: "ostree=/secret/0", allowed: "ostree=*"},
+		{option: snapshot, hint: `"rootflags=subvol=*.snapshots/*"`},
+		{option: snapshot, allowed: "rootflags=subvol=*.snapshots/*"},
+		{option: "rootflags=subvol=root"},
 	} {
 		h := &fleet.Host{Boot: fleet.BootSigned, BootSettings: signedboot.Settings{Options: strings.Fields(tc.allowed)}}
 		record := openbao.Host{SignedBoot: &signedboot.Status{Settings: h.BootSettings}}

@@ -99,43 +99,43 @@ const sameTPMLine = "tpm = \"" + tpmA + "\"\n"
 func TestPlanConnectsOnlyWhereAllowed(t *testing.T) {
 	quarantined := func(in *planInput) { in.record.State = "quarantined" }
 	planCases{
-		"upgrade":                               {"", nil, "ssh a join=false", ""},
-		"same version":                          {"", func(in *planInput) { in.Options.Version = "0.3.0" }, noEffect, ""},
-		"unknown version":                       {"", func(in *planInput) { in.record.Report.Version = "dev" }, noEffect, ""},
-		"no report":                             {"", func(in *planInput) { in.record.Report = nil }, "upgrade=true", ""},
-		"no SSH":                                {"", func(in *planInput) { in.NoSSH = true }, noEffect, ""},
-		"quarantined":                           {"", quarantined, noEffect, ""},
-		"quarantined and named":                 {"", withAll(quarantined, withHostNamed), "required=true", ""},
-		"TPM ID":                                {sameTPMLine, nil, noEffect, ""},
-		"TPM ID and SSH":                        {sameTPMLine + `ssh = "a"`, nil, "ssh a", ""},
-		"TPM ID and SSH before the first login": {sameTPMLine + `ssh = "a"`, withoutRecord, "tpm_ids", "ssh a"},
-		"new host":                              {"", withoutRecord, "required=true", "tpm_ids"},
-		"new uncertified host":                  {fleet.UncertifiedTPMSetting(tpmA), withoutRecord, "required=false", ""},
-		"manual configuration":                  {"trust = true", withAll(withManualConfig, withHostNamed), "join=false", ""},
-		"new name in a manual configuration": {"", withAll(withManualConfig, withPrune, func(in *planInput) {
+		"upgrade":                               {want: "ssh a join=false"},
+		"same version":                          {change: func(in *planInput) { in.Options.Version = "0.3.0" }, want: noEffect},
+		"unknown version":                       {change: func(in *planInput) { in.record.Report.Version = "dev" }, want: noEffect},
+		"no report":                             {change: func(in *planInput) { in.record.Report = nil }, want: "upgrade=true"},
+		"no SSH":                                {change: func(in *planInput) { in.NoSSH = true }, want: noEffect},
+		"quarantined":                           {change: quarantined, want: noEffect},
+		"quarantined and named":                 {change: withAll(quarantined, withHostNamed), want: "required=true"},
+		"TPM ID":                                {lines: sameTPMLine, want: noEffect},
+		"TPM ID and SSH":                        {lines: sameTPMLine + `ssh = "a"`, want: "ssh a"},
+		"TPM ID and SSH before the first login": {lines: sameTPMLine + `ssh = "a"`, change: withoutRecord, want: "tpm_ids", unwanted: "ssh a"},
+		"new host":                              {change: withoutRecord, want: "required=true", unwanted: "tpm_ids"},
+		"new uncertified host":                  {lines: fleet.UncertifiedTPMSetting(tpmA), change: withoutRecord, want: "required=false"},
+		"manual configuration":                  {lines: "trust = true", change: withAll(withManualConfig, withHostNamed), want: "join=false"},
+		"new name in a manual configuration": {change: withAll(withManualConfig, withPrune, func(in *planInput) {
 			in.file = strings.Replace(in.file, "a.test", "b.test", 1)
-		}), "renew=[]", ""},
-		"named":                        {"", withHostNamed, "join=true", "bao write"},
-		"new host with leftover roles": {`apache = ["a.test"]`, withoutRecord, "required=true", ""},
-		"new host with leftover names": {"", withAll(withoutRecord, func(in *planInput) { in.file = strings.Replace(in.file, "a.test", "b.test", 1) }), "renew=[]", ""},
-		"unfinished join with drift":   {"trust = true", func(in *planInput) { in.Policies["a"] = joiningMarker + in.Policies["a"] }, "required=true", ""},
+		}), want: "renew=[]"},
+		"named":                        {change: withHostNamed, want: "join=true", unwanted: "bao write"},
+		"new host with leftover roles": {lines: `apache = ["a.test"]`, change: withoutRecord, want: "required=true"},
+		"new host with leftover names": {change: withAll(withoutRecord, func(in *planInput) { in.file = strings.Replace(in.file, "a.test", "b.test", 1) }), want: "renew=[]"},
+		"unfinished join with drift":   {lines: "trust = true", change: func(in *planInput) { in.Policies["a"] = joiningMarker + in.Policies["a"] }, want: "required=true"},
 	}.run(t, func(in *planInput) { in.Version = "0.4.0" })
 }
 
 func TestPlanRemovesCertificatesOnlyWithPrune(t *testing.T) {
 	operatorRole := func(in *planInput) { in.setRole("pki_int/roles/a.shop", openbao.Fields{"server_flag": true}) }
 	planCases{
-		"prune":                {"", withPrune, "remove=[shop]", ""},
-		"no prune":             {"", withHostNamed, "remove=[]", ""},
-		"revoked leftover":     {"", func(in *planInput) { in.RevokedCerts["02"] = true }, noEffect, ""},
-		"manual configuration": {"", withAll(withPrune, withManualConfig), noEffect, ""},
-		"role of the operator": {"", withAll(withPrune, operatorRole), noEffect, ""},
-		"role in another mount": {"", withAll(withPrune, func(in *planInput) {
+		"prune":                {change: withPrune, want: "remove=[shop]"},
+		"no prune":             {change: withHostNamed, want: "remove=[]"},
+		"revoked leftover":     {change: func(in *planInput) { in.RevokedCerts["02"] = true }, want: noEffect},
+		"manual configuration": {change: withAll(withPrune, withManualConfig), want: noEffect},
+		"role of the operator": {change: withAll(withPrune, operatorRole), want: noEffect},
+		"role in another mount": {change: withAll(withPrune, func(in *planInput) {
 			in.setRole("other/roles/a.apache", openbao.Fields{"server_flag": true})
-		}), "ssh a", "bao delete"},
-		"rule for a role of another host": {"", withAll(withPrune, operatorRole, func(in *planInput) {
+		}), want: "ssh a", unwanted: "bao delete"},
+		"rule for a role of another host": {change: withAll(withPrune, operatorRole, func(in *planInput) {
 			in.Policies["a"] += pkiRoleRules("pki_int/roles/b.nginx")
-		}), noEffect, ""},
+		}), want: noEffect},
 	}.run(t, func(in *planInput) {
 		in.record.Report.Certificates = append(in.record.Report.Certificates, report.Certificate{Name: "shop", Serial: "02", State: report.Served})
 	})
@@ -143,14 +143,14 @@ func TestPlanRemovesCertificatesOnlyWithPrune(t *testing.T) {
 
 func TestPlanWithdrawsSettingsOnlyOnRequest(t *testing.T) {
 	planCases{
-		"no request":           {"", nil, "negate=[]", ""},
-		"prune":                {"", withPrune, "no-trust", "push-agent"},
-		"manual configuration": {"", withAll(withPrune, withManualConfig), "negate=[]", ""},
-		"trust is off":         {"trust = false", nil, "negate=[no-trust]", ""},
-		"trust changes":        {`trust = "any name"`, withPrune, "quarantine]", "no-trust"},
-		"quarantine is off":    {"auto_quarantine = false", nil, "quarantine]", "no-trust"},
-		"push agent is off":    {"push_agent = false", nil, "negate=[no-keylime-push-agent]", ""},
-		"pull agent":           {`agent = ["a.test"]`, nil, "negate=[no-keylime-push-agent]", ""},
+		"no request":           {want: "negate=[]"},
+		"prune":                {change: withPrune, want: "no-trust", unwanted: "push-agent"},
+		"manual configuration": {change: withAll(withPrune, withManualConfig), want: "negate=[]"},
+		"trust is off":         {lines: "trust = false", want: "negate=[no-trust]"},
+		"trust changes":        {lines: `trust = "any name"`, change: withPrune, want: "quarantine]", unwanted: "no-trust"},
+		"quarantine is off":    {lines: "auto_quarantine = false", want: "quarantine]", unwanted: "no-trust"},
+		"push agent is off":    {lines: "push_agent = false", want: "negate=[no-keylime-push-agent]"},
+		"pull agent":           {lines: `agent = ["a.test"]`, want: "negate=[no-keylime-push-agent]"},
 	}.run(t, withHostNamed, func(in *planInput) {
 		in.record.Report.SystemRoots = []string{"root"}
 		in.record.Report.Quarantines = true
@@ -161,15 +161,15 @@ func TestPlanWithdrawsSettingsOnlyOnRequest(t *testing.T) {
 func TestNewMachineInheritsNothing(t *testing.T) {
 	newTPM := attest.TPMID(testTPMID("b"))
 	planCases{
-		"same machine":                   {`boot = "enforce"`, nil, "pcr_digests=previous", ""},
-		"boot of the previous TPM":       {fmt.Sprintf("tpm = %q\nboot = \"enforce\"", newTPM), nil, "a/replace", "pcr_digests"},
-		"boot of a removed host":         {sameTPMLine + `boot = "enforce"`, withoutRecord, "tpm_ids", "pcr_digests"},
-		"policy of a removed host":       {sameTPMLine, withoutRecord, "omen-host-a", "secret/backup"},
-		"signed boot without a record":   {`boot = "signed"`, withoutRecord, "boot=true", "signed-boot"},
-		"signed boot with a new record":  {sameTPMLine + `boot = "signed"`, withoutRecord, "signed-boot", ""},
-		"signed boot with an old plugin": {`boot = "signed"`, nil, "needs a newer plugin", ""},
-		"no boot policy":                 {"", withoutRecord, "boot=false", ""},
-		"signed boot needs a login":      {`boot = "signed"`, func(in *planInput) { in.record.HasBootSigners = new(true) }, "boot=true", "accept="},
+		"same machine":                   {lines: `boot = "enforce"`, want: "pcr_digests=previous"},
+		"boot of the previous TPM":       {lines: fmt.Sprintf("tpm = %q\nboot = \"enforce\"", newTPM), want: "a/replace", unwanted: "pcr_digests"},
+		"boot of a removed host":         {lines: sameTPMLine + `boot = "enforce"`, change: withoutRecord, want: "tpm_ids", unwanted: "pcr_digests"},
+		"policy of a removed host":       {lines: sameTPMLine, change: withoutRecord, want: "omen-host-a", unwanted: "secret/backup"},
+		"signed boot without a record":   {lines: `boot = "signed"`, change: withoutRecord, want: "boot=true", unwanted: "signed-boot"},
+		"signed boot with a new record":  {lines: sameTPMLine + `boot = "signed"`, change: withoutRecord, want: "signed-boot"},
+		"signed boot with an old plugin": {lines: `boot = "signed"`, want: "needs a newer plugin"},
+		"no boot policy":                 {change: withoutRecord, want: "boot=false"},
+		"signed boot needs a login":      {lines: `boot = "signed"`, change: func(in *planInput) { in.record.HasBootSigners = new(true) }, want: "boot=true", unwanted: "accept="},
 	}.run(t, func(in *planInput) {
 		in.Policies["a"] += formatRule("secret/backup", "read")
 		in.LastBoots["a"] = &openbao.BootVerdict{State: bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "previous"}}
@@ -179,22 +179,22 @@ func TestNewMachineInheritsNothing(t *testing.T) {
 func TestRenameDeletesOnlyRenamedHost(t *testing.T) {
 	enrolNewName := func(in *planInput) { in.Hosts["b"] = openbao.Host{} }
 	planCases{
-		"rename":                  {"", nil, "host/a/rename to=b\nbao delete pki_int/roles/a.nginx\nbao delete sys/policies/acl/omen-host-a", "sign/a.nginx"},
-		"both names are enrolled": {"", enrolNewName, "roles/b.nginx", "bao delete"},
-		"interrupted":             {"", withAll(enrolNewName, withoutRecord), "bao delete pki_int/roles/a.nginx", "/rename"},
-		"no policy":               {"", func(in *planInput) { clear(in.Policies) }, "/rename", "delete sys"},
-		"leftover role of the new name": {"", func(in *planInput) {
+		"rename":                  {want: "host/a/rename to=b\nbao delete pki_int/roles/a.nginx\nbao delete sys/policies/acl/omen-host-a", unwanted: "sign/a.nginx"},
+		"both names are enrolled": {change: enrolNewName, want: "roles/b.nginx", unwanted: "bao delete"},
+		"interrupted":             {change: withAll(enrolNewName, withoutRecord), want: "bao delete pki_int/roles/a.nginx", unwanted: "/rename"},
+		"no policy":               {change: func(in *planInput) { clear(in.Policies) }, want: "/rename", unwanted: "delete sys"},
+		"leftover role of the new name": {change: func(in *planInput) {
 			in.setRole("pki_int/roles/b.apache", openbao.Fields{"server_flag": true, "allowed_domains": []any{"old.test"}})
-		}, "bao delete pki_int/roles/b.apache", ""},
-		"secret may be lost": {`secrets = ["key"]`, nil, "cannot tell whether", ""},
-		"secret was copied": {`secrets = ["key"]`, func(in *planInput) {
+		}, want: "bao delete pki_int/roles/b.apache"},
+		"secret may be lost": {lines: `secrets = ["key"]`, want: "cannot tell whether"},
+		"secret was copied": {lines: `secrets = ["key"]`, change: func(in *planInput) {
 			in.SecretExists = map[string]bool{"hosts/a/key": true, "hosts/b/key": true}
-		}, "/rename", ""},
-		"same TPM":                 {sameTPMLine, nil, "/rename", "/replace"},
-		"neither name is enrolled": {"", withoutRecord, "ssh b", "/rename"},
-		"name in a role of the operator": {"", func(in *planInput) {
+		}, want: "/rename"},
+		"same TPM":                 {lines: sameTPMLine, want: "/rename", unwanted: "/replace"},
+		"neither name is enrolled": {change: withoutRecord, want: "ssh b", unwanted: "/rename"},
+		"name in a role of the operator": {change: func(in *planInput) {
 			in.setRole("pki_int/roles/a.shop", openbao.Fields{"server_flag": true, "allowed_domains": []any{"b.test"}})
-		}, "/rename", "a.shop"},
+		}, want: "/rename", unwanted: "a.shop"},
 	}.run(t, func(in *planInput) { in.file = serverLine + "[host.b]\nwas = \"a\"\nnginx = [\"b.test\"]\n" })
 }
 
@@ -206,20 +206,20 @@ func TestRetiredRootIsTrustedAgainOnlyOnRequest(t *testing.T) {
 		return func(in *planInput) { in.Documents["earlier"] = &joindoc.Document{PKI: joindoc.Mount{Path: mount}} }
 	}
 	planCases{
-		"retired":                        {"", nil, noEffect, ""},
-		"requested":                      {"", func(in *planInput) { in.TrustRoots = []string{report.Digest(root.Raw)} }, "join=true", ""},
-		"unknown root is requested":      {"", func(in *planInput) { in.TrustRoots = []string{"typo"} }, "has no root with", ""},
-		"host missed a rotation":         {"", withAll(joinedEarlier, knownRoot), "join=true", ""},
-		"host has the current document":  {"", knownRoot, noEffect, ""},
-		"host joined with this mount":    {"", withAll(joinedEarlier, joinedWith("pki_int")), noEffect, ""},
-		"host joined with another mount": {"", withAll(joinedEarlier, joinedWith("old")), "join=true", ""},
-		"host reports no roots":          {"", func(in *planInput) { in.record.Report.Roots = nil }, "join=true", ""},
-		"only the system trust store":    {`trust = "any name"`, func(in *planInput) { in.file = serverLine + "[host.a]\n" }, "", "ssh a"},
-		"requested although the report matches": {"", func(in *planInput) {
+		"retired":                        {want: noEffect},
+		"requested":                      {change: func(in *planInput) { in.TrustRoots = []string{report.Digest(root.Raw)} }, want: "join=true"},
+		"unknown root is requested":      {change: func(in *planInput) { in.TrustRoots = []string{"typo"} }, want: "has no root with"},
+		"host missed a rotation":         {change: withAll(joinedEarlier, knownRoot), want: "join=true"},
+		"host has the current document":  {change: knownRoot, want: noEffect},
+		"host joined with this mount":    {change: withAll(joinedEarlier, joinedWith("pki_int")), want: noEffect},
+		"host joined with another mount": {change: withAll(joinedEarlier, joinedWith("old")), want: "join=true"},
+		"host reports no roots":          {change: func(in *planInput) { in.record.Report.Roots = nil }, want: "join=true"},
+		"only the system trust store":    {lines: `trust = "any name"`, change: func(in *planInput) { in.file = serverLine + "[host.a]\n" }, unwanted: "ssh a"},
+		"requested although the report matches": {change: func(in *planInput) {
 			in.NamedHosts = nil
 			in.TrustRoots = []string{report.Digest(root.Raw)}
 			in.record.Report.Roots = in.TrustRoots
-		}, "join=true", ""},
+		}, want: "join=true"},
 	}.run(t, withHostNamed, func(in *planInput) {
 		in.PKI.Root = x509util.EncodePEM(root)
 		in.CAChains["pki_int"] = []*x509.Certificate{root}
@@ -231,11 +231,11 @@ func TestPolicyIsDeletedOnlyIfHostNeedsNothing(t *testing.T) {
 	const deletes, reports = "bao delete sys/policies/acl/omen-host-a", "host/a/report"
 	unreported := func(in *planInput) { in.record.Report = nil }
 	planCases{
-		"needs nothing":     {"", unreported, deletes, ""},
-		"sends reports":     {"", nil, reports, deletes},
-		"trusts the root":   {"trust = true", unreported, reports, deletes},
-		"runs a push agent": {"push_agent = true", unreported, reports, deletes},
-		"name moves":        {"[host.b]\nnginx = [\"a.test\"]", unreported, "bao delete pki_int/roles/a.nginx", "bao patch"},
+		"needs nothing":     {change: unreported, want: deletes},
+		"sends reports":     {want: reports, unwanted: deletes},
+		"trusts the root":   {lines: "trust = true", change: unreported, want: reports, unwanted: deletes},
+		"runs a push agent": {lines: "push_agent = true", change: unreported, want: reports, unwanted: deletes},
+		"name moves":        {lines: "[host.b]\nnginx = [\"a.test\"]", change: unreported, want: "bao delete pki_int/roles/a.nginx", unwanted: "bao patch"},
 	}.run(t, withPrune, func(in *planInput) {
 		in.file = serverLine + "[host.a]\n"
 		in.NoSSH = true

@@ -29,27 +29,27 @@ func TestOnlyKeylimeServersAreExemptFromQuarantine(t *testing.T) {
 	marked := withKeylimeRecord(func(r *keylimestate.Record) { r.Server = true })
 	quarantines := func(in *planInput) { in.record.Report.Quarantines = true }
 	planCases{
-		"verifier":                       {pullAgentLine + verifier + controller, nil, mark + " server=true", ""},
-		"registrar with a push agent":    {"push_agent = true\nregistrar = [\"r.test\"]\n" + serverHostLines + "auto_quarantine = true", nil, mark + " server=true", ""},
-		"no server":                      {pullAgentLine + controller, nil, "bao", mark},
-		"no Keylime agent":               {verifier + controller, nil, "bao", mark},
-		"no automatic quarantine":        {pullAgentLine + verifier + tenant, nil, "bao", mark},
-		"quarantine is set on the host":  {pullAgentLine + verifier + tenant, quarantines, mark, ""},
-		"quarantine is being turned off": {pullAgentLine + verifier + tenant + "auto_quarantine = false", quarantines, "bao", mark},
-		"exempt already":                 {pullAgentLine + verifier + controller, marked, "bao", mark},
-		"no longer a server":             {pullAgentLine, marked, mark + " server=false", ""},
-		"new host":                       {pullAgentLine + verifier + controller, withoutRecord, mark, ""},
-		"no record":                      {pullAgentLine + verifier + controller, withAll(withoutRecord, func(in *planInput) { in.NoSSH = true }), "bao", mark},
-		"old plugin":                     {pullAgentLine + verifier + controller, func(in *planInput) { in.keylime.Format = 0 }, "bao", mark},
+		"verifier":                       {lines: pullAgentLine + verifier + controller, want: mark + " server=true"},
+		"registrar with a push agent":    {lines: "push_agent = true\nregistrar = [\"r.test\"]\n" + serverHostLines + "auto_quarantine = true", want: mark + " server=true"},
+		"no server":                      {lines: pullAgentLine + controller, want: "bao", unwanted: mark},
+		"no Keylime agent":               {lines: verifier + controller, want: "bao", unwanted: mark},
+		"no automatic quarantine":        {lines: pullAgentLine + verifier + tenant, want: "bao", unwanted: mark},
+		"quarantine is set on the host":  {lines: pullAgentLine + verifier + tenant, change: quarantines, want: mark},
+		"quarantine is being turned off": {lines: pullAgentLine + verifier + tenant + "auto_quarantine = false", change: quarantines, want: "bao", unwanted: mark},
+		"exempt already":                 {lines: pullAgentLine + verifier + controller, change: marked, want: "bao", unwanted: mark},
+		"no longer a server":             {lines: pullAgentLine, change: marked, want: mark + " server=false"},
+		"new host":                       {lines: pullAgentLine + verifier + controller, change: withoutRecord, want: mark},
+		"no record":                      {lines: pullAgentLine + verifier + controller, change: withAll(withoutRecord, func(in *planInput) { in.NoSSH = true }), want: "bao", unwanted: mark},
+		"old plugin":                     {lines: pullAgentLine + verifier + controller, change: func(in *planInput) { in.keylime.Format = 0 }, want: "bao", unwanted: mark},
 	}.run(t, withKeylimeState)
 }
 
 func TestPollIsDeletedOnlyWithSeveralVerifiers(t *testing.T) {
 	const twoVerifiers, deletes = "verifier = [\"a.test\"]\n" + serverHostLines, "bao delete auth/tpm/keylime"
 	planCases{
-		"two verifiers":      {twoVerifiers, nil, deletes, ""},
-		"one verifier":       {serverHostLines, withPrune, "bao", "bao delete"},
-		"another host polls": {twoVerifiers, func(in *planInput) { in.keylime.Poll.By = "other" }, "bao", deletes},
+		"two verifiers":      {lines: twoVerifiers, want: deletes},
+		"one verifier":       {lines: serverHostLines, change: withPrune, want: "bao", unwanted: "bao delete"},
+		"another host polls": {lines: twoVerifiers, change: func(in *planInput) { in.keylime.Poll.By = "other" }, want: "bao", unwanted: deletes},
 	}.run(t, withKeylimeState)
 }
 
@@ -62,24 +62,24 @@ func TestPlanKeepsVerifierStateUnlessRepairIsSafe(t *testing.T) {
 	otherPolicy := withKeylimeRecord(func(r record) { r.Settings.Policy = "other" })
 	noPrograms := withKeylimeRecord(func(r record) { r.Status.IMA = keylimestate.IMANoPrograms })
 	planCases{
-		"attested":                      {"", nil, "renew=[]", restarts},
-		"drift":                         {"", drifted, "replace_policy=true reset=false", ""},
-		"drift with a manual policy":    {"", withAll(drifted, manual), "replace_policy=false", ""},
-		"drift while failing":           {"", withAll(drifted, withKeylimeRecord(func(r record) { r.Status.Failing = true })), "bao", writes},
-		"drift while being added":       {"", withAll(drifted, withKeylimeRecord(func(r record) { r.Settings.Revision++ })), "bao", writes},
-		"new address":                   {"", withKeylimeRecord(func(r record) { r.Settings.Address = "old.test" }), "replace_policy=false reset=false", ""},
-		"new policy for a named host":   {"", withAll(otherPolicy, withHostNamed), "reset=false", ""},
-		"new policy while pending":      {"", withAll(otherPolicy, withKeylimeRecord(func(r record) { r.Status.State = keylimestate.Pending })), "reset=true", ""},
-		"manual policy":                 {"", manual, "bao", writes},
-		"manual policy of a named host": {"", withAll(manual, withHostNamed), "reset=true", ""},
-		"new AK of a named host":        {"", withAll(withHostNamed, withKeylimeRecord(func(r record) { r.Status.Cause = keylimestate.CauseNewAK })), "reset=true", ""},
-		"empty IMA log in pull mode":    {"", withAll(withHostNamed, noPrograms), "bao", writes},
-		"healthy push agent":            {"", withAll(withHostNamed, withKeylimeRecord(func(r record) { r.Status.Push = true })), "bao", writes},
-		"registration is lost":          {"", unregistered, restarts, ""},
-		"poll is stale":                 {"", withAll(unregistered, func(in *planInput) { in.keylime.Poll.Stale = true }), "bao", restarts},
-		"unmanaged Keylime agent":       {"", withAll(unregistered, func(in *planInput) { in.file = oneHostFile + pullAgentLine }), "bao", restarts},
-		"no record":                     {"", withAll(otherPolicy, withoutRecord, func(in *planInput) { in.NoSSH = true }), "bao", writes},
-		"old plugin":                    {"", func(in *planInput) { in.KeylimeUnsupported = true }, "needs a newer plugin", ""},
+		"attested":                      {want: "renew=[]", unwanted: restarts},
+		"drift":                         {change: drifted, want: "replace_policy=true reset=false"},
+		"drift with a manual policy":    {change: withAll(drifted, manual), want: "replace_policy=false"},
+		"drift while failing":           {change: withAll(drifted, withKeylimeRecord(func(r record) { r.Status.Failing = true })), want: "bao", unwanted: writes},
+		"drift while being added":       {change: withAll(drifted, withKeylimeRecord(func(r record) { r.Settings.Revision++ })), want: "bao", unwanted: writes},
+		"new address":                   {change: withKeylimeRecord(func(r record) { r.Settings.Address = "old.test" }), want: "replace_policy=false reset=false"},
+		"new policy for a named host":   {change: withAll(otherPolicy, withHostNamed), want: "reset=false"},
+		"new policy while pending":      {change: withAll(otherPolicy, withKeylimeRecord(func(r record) { r.Status.State = keylimestate.Pending })), want: "reset=true"},
+		"manual policy":                 {change: manual, want: "bao", unwanted: writes},
+		"manual policy of a named host": {change: withAll(manual, withHostNamed), want: "reset=true"},
+		"new AK of a named host":        {change: withAll(withHostNamed, withKeylimeRecord(func(r record) { r.Status.Cause = keylimestate.CauseNewAK })), want: "reset=true"},
+		"empty IMA log in pull mode":    {change: withAll(withHostNamed, noPrograms), want: "bao", unwanted: writes},
+		"healthy push agent":            {change: withAll(withHostNamed, withKeylimeRecord(func(r record) { r.Status.Push = true })), want: "bao", unwanted: writes},
+		"registration is lost":          {change: unregistered, want: restarts},
+		"poll is stale":                 {change: withAll(unregistered, func(in *planInput) { in.keylime.Poll.Stale = true }), want: "bao", unwanted: restarts},
+		"unmanaged Keylime agent":       {change: withAll(unregistered, func(in *planInput) { in.file = oneHostFile + pullAgentLine }), want: "bao", unwanted: restarts},
+		"no record":                     {change: withAll(otherPolicy, withoutRecord, func(in *planInput) { in.NoSSH = true }), want: "bao", unwanted: writes},
+		"old plugin":                    {change: func(in *planInput) { in.KeylimeUnsupported = true }, want: "needs a newer plugin"},
 	}.run(t, withKeylimeState, func(in *planInput) {
 		in.file += pullAgentLine + "attest = \"base\"\n" + serverHostLines
 		in.keylime.Hosts[0].Record = keylimestate.Record{
@@ -98,14 +98,14 @@ func TestAttestationStartsOnlyWithRecordAndPolicy(t *testing.T) {
 	)
 	noSSH := func(in *planInput) { in.NoSSH = true }
 	planCases{
-		"enrolled":                    {pull, noSSH, writes, ""},
-		"enrols over SSH":             {pull, withoutRecord, writes, ""},
-		"enrols by its TPM ID":        {sameTPMLine + pull, withoutRecord, writes, ""},
-		"push agent without a policy": {push, nil, "needs a policy", ""},
-		"push agent with a policy":    {"push_agent = true\nattest = \"base\"\n" + serverHostLines, nil, writes, ""},
-		"push agent added by hand":    {push, withKeylimeRecord(func(r *keylimestate.Record) { r.Status.Added = true }), writes, ""},
-		"managed push agent":          {push, withKeylimeRecord(func(r *keylimestate.Record) { r.Settings = new(keylimestate.Settings) }), "bao write", writes},
-		"old plugin without attest":   {pullAgentLine, func(in *planInput) { in.KeylimeUnsupported = true }, "bao write", writes},
+		"enrolled":                    {lines: pull, change: noSSH, want: writes},
+		"enrols over SSH":             {lines: pull, change: withoutRecord, want: writes},
+		"enrols by its TPM ID":        {lines: sameTPMLine + pull, change: withoutRecord, want: writes},
+		"push agent without a policy": {lines: push, want: "needs a policy"},
+		"push agent with a policy":    {lines: "push_agent = true\nattest = \"base\"\n" + serverHostLines, want: writes},
+		"push agent added by hand":    {lines: push, change: withKeylimeRecord(func(r *keylimestate.Record) { r.Status.Added = true }), want: writes},
+		"managed push agent":          {lines: push, change: withKeylimeRecord(func(r *keylimestate.Record) { r.Settings = new(keylimestate.Settings) }), want: "bao write", unwanted: writes},
+		"old plugin without attest":   {lines: pullAgentLine, change: func(in *planInput) { in.KeylimeUnsupported = true }, want: "bao write", unwanted: writes},
 	}.run(t, withKeylimeState)
 }
 

@@ -34,21 +34,21 @@ func TestPlanOfRequirement(t *testing.T) {
 		in.record.Report.Certificates = append(in.record.Report.Certificates, report.Certificate{Name: "by-hand"})
 	}
 	planCases{
-		"new":            {requiring, nil, requirementPath + " limit=7200", ""},
-		"new policy":     {requiring, nil, policy, ""},
-		"unchanged":      {requiring, withRequirement, "bao", "unattested"},
-		"other limit":    {attestedLines + "require_attestation = \"1d\"\n" + serverHostLines, withRequirement, "limit=86400", policy},
-		"edited policy":  {requiring, withAll(withRequirement, func(in *planInput) { in.UnattestedPolicy += "path \"kv/*\" {}" }), policy, ""},
-		"off by default": {attestedLines + serverHostLines, nil, "bao", requirementPath},
-		"false":          {attestedLines + "require_attestation = false\n" + serverHostLines, withRequirement, lifts, ""},
-		"line deleted":   {attestedLines + serverHostLines, withRequirement, "bao", requirementPath},
-		"pruned":         {attestedLines + serverHostLines, withAll(withRequirement, withPrune), lifts, ""},
-		"tenant":         {requiringLines + "tenant = [\"a.test\"]\n" + serverHostLines, nil, "bao", requirementPath},
-		"now a server":   {requiringLines + "verifier = [\"v.test\"]\nregistrar = [\"v.test\"]\n[host.b]\ntenant = [\"b.test\"]\n", withRequirement, lifts, ""},
+		"new":            {lines: requiring, want: requirementPath + " limit=7200"},
+		"new policy":     {lines: requiring, want: policy},
+		"unchanged":      {lines: requiring, change: withRequirement, want: "bao", unwanted: "unattested"},
+		"other limit":    {lines: attestedLines + "require_attestation = \"1d\"\n" + serverHostLines, change: withRequirement, want: "limit=86400", unwanted: policy},
+		"edited policy":  {lines: requiring, change: withAll(withRequirement, func(in *planInput) { in.UnattestedPolicy += "path \"kv/*\" {}" }), want: policy},
+		"off by default": {lines: attestedLines + serverHostLines, want: "bao", unwanted: requirementPath},
+		"false":          {lines: attestedLines + "require_attestation = false\n" + serverHostLines, change: withRequirement, want: lifts},
+		"line deleted":   {lines: attestedLines + serverHostLines, change: withRequirement, want: "bao", unwanted: requirementPath},
+		"pruned":         {lines: attestedLines + serverHostLines, change: withAll(withRequirement, withPrune), want: lifts},
+		"tenant":         {lines: requiringLines + "tenant = [\"a.test\"]\n" + serverHostLines, want: "bao", unwanted: requirementPath},
+		"now a server":   {lines: requiringLines + "verifier = [\"v.test\"]\nregistrar = [\"v.test\"]\n[host.b]\ntenant = [\"b.test\"]\n", change: withRequirement, want: lifts},
 
-		"old plugin":          {requiring, func(in *planInput) { in.keylime.Clock = nil }, "needs a newer plugin", ""},
-		"manual setup":        {requiring, withManualConfig, "agent.toml was written by hand", ""},
-		"certificate by hand": {requiring, extraCertificate, "by-hand was added to agent.toml by hand", ""},
+		"old plugin":          {lines: requiring, change: func(in *planInput) { in.keylime.Clock = nil }, want: "needs a newer plugin"},
+		"manual setup":        {lines: requiring, change: withManualConfig, want: "agent.toml was written by hand"},
+		"certificate by hand": {lines: requiring, change: extraCertificate, want: "by-hand was added to agent.toml by hand"},
 	}.run(t, withAttestedHost)
 }
 
@@ -89,8 +89,8 @@ func TestPlanWarnsAboutRequirement(t *testing.T) {
 
 func TestOnlyNamingHostClearsEarlierViolation(t *testing.T) {
 	planCases{
-		"not named": {attestedLines + serverHostLines, nil, "bao", "host/a/keylime "},
-		"named":     {attestedLines + serverHostLines, withHostNamed, "reset=true", ""},
+		"not named": {lines: attestedLines + serverHostLines, want: "bao", unwanted: "host/a/keylime "},
+		"named":     {lines: attestedLines + serverHostLines, change: withHostNamed, want: "reset=true"},
 	}.run(t, withAttestedHost, withKeylimeRecord(func(r *keylimestate.Record) { r.Violation = new(keylimestate.Violation) }))
 }
 

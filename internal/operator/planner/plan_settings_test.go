@@ -39,50 +39,50 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 		change         func(*Observed)
 		want, unwanted string
 	}{
-		"added":         {plain + hook, plain + hook + alarm, Options{}, nil, `add alarm.command = ["/bin/true"] (runs as root)`, "nginx"},
-		"changed":       {plain + "nginx.key = 'auto'", plain + "nginx.key = 'file'", Options{}, nil, `change certificate.nginx.key = "file"; nginx: renew, and reload its service`, "--prune"},
-		"needs prune":   {plain + hook, plain, Options{}, nil, "still has the setting certificate.nginx.service.reload", "renew"},
-		"pruned":        {plain + hook, plain, prune, nil, "remove certificate.nginx.service.reload; nginx: renew, and reload its service", "--force"},
-		"forced":        {plain + hook, plain, Options{Force: true}, nil, "flags [--settings=- --force]", "renew"},
-		"hook":          {plain, plain + hook, Options{}, nil, "reload its service with /bin/hook", "stopped"},
-		"seal":          {plain, plain + "seal.pcrs = [4]", Options{}, nil, "nginx: renew", "stopped"},
-		"new service":   {plain, plain + "apache = 'c.test'", Options{}, nil, "apache: reload its service, or start it if it is stopped", "nginx:"},
-		"custom unit":   {plain, plain + "shop = 'c.test'\n[profile.shop]\nservice.unit = 'shop.service'", Options{}, nil, "reload shop.service (by a restart", "nginx:"},
-		"listed again":  {plain, plain, Options{NamedHosts: []string{"a"}}, func(o *Observed) { clear(o.Roles) }, "if the certificate has missed a change", "stopped"},
-		"old agent":     {plain, plain + alarm, Options{}, oldAgent, "cannot tell", "add alarm"},
-		"no service":    {plain + "tls-client = 'c.test'", plain, prune, nil, "delete its files and settings, because it has no service", "nginx:"},
-		"own action":    {plain, plain + "nginx.service.action = 'restart'\n[defaults]\n" + hook, Options{}, nil, "nginx: renew, and restart", "/bin/hook"},
-		"first name":    {plain, other, Options{}, nil, "allowed_domains=b.test allowed_domains=a.test", "lists b.test first"},
-		"earlier order": {plain, other, Options{}, oldPolicy, "lists b.test first", "bao "},
-		"named host":    {plain, other, Options{NamedHosts: []string{"a"}}, oldPolicy, "common name to b.test; nginx: renew", "lists b.test first"},
-		"same order":    {plain, plain, Options{}, oldPolicy, "common names of this host", "SSH"},
+		"added":         {before: plain + hook, after: plain + hook + alarm, want: `add alarm.command = ["/bin/true"] (runs as root)`, unwanted: "nginx"},
+		"changed":       {before: plain + "nginx.key = 'auto'", after: plain + "nginx.key = 'file'", want: `change certificate.nginx.key = "file"; nginx: renew, and reload its service`, unwanted: "--prune"},
+		"needs prune":   {before: plain + hook, after: plain, want: "still has the setting certificate.nginx.service.reload", unwanted: "renew"},
+		"pruned":        {before: plain + hook, after: plain, options: prune, want: "remove certificate.nginx.service.reload; nginx: renew, and reload its service", unwanted: "--force"},
+		"forced":        {before: plain + hook, after: plain, options: Options{Force: true}, want: "flags [--settings=- --force]", unwanted: "renew"},
+		"hook":          {before: plain, after: plain + hook, want: "reload its service with /bin/hook", unwanted: "stopped"},
+		"seal":          {before: plain, after: plain + "seal.pcrs = [4]", want: "nginx: renew", unwanted: "stopped"},
+		"new service":   {before: plain, after: plain + "apache = 'c.test'", want: "apache: reload its service, or start it if it is stopped", unwanted: "nginx:"},
+		"custom unit":   {before: plain, after: plain + "shop = 'c.test'\n[profile.shop]\nservice.unit = 'shop.service'", want: "reload shop.service (by a restart", unwanted: "nginx:"},
+		"listed again":  {before: plain, after: plain, options: Options{NamedHosts: []string{"a"}}, change: func(o *Observed) { clear(o.Roles) }, want: "if the certificate has missed a change", unwanted: "stopped"},
+		"old agent":     {before: plain, after: plain + alarm, change: oldAgent, want: "cannot tell", unwanted: "add alarm"},
+		"no service":    {before: plain + "tls-client = 'c.test'", after: plain, options: prune, want: "delete its files and settings, because it has no service", unwanted: "nginx:"},
+		"own action":    {before: plain, after: plain + "nginx.service.action = 'restart'\n[defaults]\n" + hook, want: "nginx: renew, and restart", unwanted: "/bin/hook"},
+		"first name":    {before: plain, after: other, want: "allowed_domains=b.test allowed_domains=a.test", unwanted: "lists b.test first"},
+		"earlier order": {before: plain, after: other, change: oldPolicy, want: "lists b.test first", unwanted: "bao "},
+		"named host":    {before: plain, after: other, options: Options{NamedHosts: []string{"a"}}, change: oldPolicy, want: "common name to b.test; nginx: renew", unwanted: "lists b.test first"},
+		"same order":    {before: plain, after: plain, change: oldPolicy, want: "common names of this host", unwanted: "SSH"},
 
-		"lost name":             {plain, "nginx = ['a.test', 'c.test']", prune, nil, "first [bao patch pki_int/roles/a.nginx allow_ip_sans=false allowed_domains=a.test ", "bao delete"},
-		"name stays":            {plain, "nginx = ['a.test', 'c.test']", Options{}, nil, "first []", "no longer"},
-		"lost secret":           {plain + "secrets = 'x'", plain, prune, nil, "can no longer read the secret x", "kv/data"},
-		"secret stays":          {plain + "secrets = 'x'", plain + alarm, Options{}, nil, "first []", "no longer"},
-		"lost service":          {plain, "apache = 'c.test'", prune, nil, "first [bao delete pki_int/roles/a.nginx]", "keep its"},
-		"renamed profile":       {plain, "apache = ['a.test', 'b.test']", prune, nil, "first [] [] last [bao delete pki_int/roles/a.nginx", "no longer"},
-		"rename, no SSH":        {plain, "apache = 'a.test'", Options{Prune: true, NoSSH: true}, nil, "no longer signs b.test", "bao delete"},
-		"moved name":            {plain, "nginx = 'a.test'\n[host.b]\nnginx = 'b.test'", Options{}, nil, "handovers [{b.test b ", "{a.test"},
-		"killed join":           {plain + "apache = 'c.test'", plain, prune, killedJoin, "flags [--remove=apache --settings=- --prune]", "nginx:"},
-		"killed join, no prune": {plain + "apache = 'c.test'", plain + "[host.b]\napache = 'c.test'", Options{}, killedJoin, "flags [--settings=-]", "--remove"},
-		"successor not in use": {plain + "apache = 'a.test'", plain, prune, func(o *Observed) {
+		"lost name":             {before: plain, after: "nginx = ['a.test', 'c.test']", options: prune, want: "first [bao patch pki_int/roles/a.nginx allow_ip_sans=false allowed_domains=a.test ", unwanted: "bao delete"},
+		"name stays":            {before: plain, after: "nginx = ['a.test', 'c.test']", want: "first []", unwanted: "no longer"},
+		"lost secret":           {before: plain + "secrets = 'x'", after: plain, options: prune, want: "can no longer read the secret x", unwanted: "kv/data"},
+		"secret stays":          {before: plain + "secrets = 'x'", after: plain + alarm, want: "first []", unwanted: "no longer"},
+		"lost service":          {before: plain, after: "apache = 'c.test'", options: prune, want: "first [bao delete pki_int/roles/a.nginx]", unwanted: "keep its"},
+		"renamed profile":       {before: plain, after: "apache = ['a.test', 'b.test']", options: prune, want: "first [] [] last [bao delete pki_int/roles/a.nginx", unwanted: "no longer"},
+		"rename, no SSH":        {before: plain, after: "apache = 'a.test'", options: Options{Prune: true, NoSSH: true}, want: "no longer signs b.test", unwanted: "bao delete"},
+		"moved name":            {before: plain, after: "nginx = 'a.test'\n[host.b]\nnginx = 'b.test'", want: "handovers [{b.test b ", unwanted: "{a.test"},
+		"killed join":           {before: plain + "apache = 'c.test'", after: plain, options: prune, change: killedJoin, want: "flags [--remove=apache --settings=- --prune]", unwanted: "nginx:"},
+		"killed join, no prune": {before: plain + "apache = 'c.test'", after: plain + "[host.b]\napache = 'c.test'", change: killedJoin, want: "flags [--settings=-]", unwanted: "--remove"},
+		"successor not in use": {before: plain + "apache = 'a.test'", after: plain, options: prune, change: func(o *Observed) {
 			certs := o.Hosts["a"].Report.Certificates
 			certs[slices.IndexFunc(certs, func(c report.Certificate) bool { return c.Name == "nginx" })].State = report.NotServed
-		}, "first [] []", "no longer"},
-		"successor in use":      {plain + "apache = 'a.test'", plain, prune, nil, "first [bao delete", "keep its"},
-		"killed join, one name": {plain, "nginx = 'a.test'", prune, killedJoin, "flags [--settings=- --prune]", "--remove"},
-		"other usage":           {plain, "tls-client = 'a.test'", prune, nil, "first [bao delete", "keep its"},
-		"moved, but revoked":    {plain, "nginx = 'a.test'\n[host.b]\nnginx = 'b.test'", Options{}, func(o *Observed) { o.RevokedCerts["nginx"] = true }, "handovers []", "{b.test"},
-		"boot policy of a new TPM": {plain, plain + "boot = 'signed'\ntpm = '" + testTPMID("b") + "'", Options{}, func(o *Observed) {
+		}, want: "first [] []", unwanted: "no longer"},
+		"successor in use":      {before: plain + "apache = 'a.test'", after: plain, options: prune, want: "first [bao delete", unwanted: "keep its"},
+		"killed join, one name": {before: plain, after: "nginx = 'a.test'", options: prune, change: killedJoin, want: "flags [--settings=- --prune]", unwanted: "--remove"},
+		"other usage":           {before: plain, after: "tls-client = 'a.test'", options: prune, want: "first [bao delete", unwanted: "keep its"},
+		"moved, but revoked":    {before: plain, after: "nginx = 'a.test'\n[host.b]\nnginx = 'b.test'", change: func(o *Observed) { o.RevokedCerts["nginx"] = true }, want: "handovers []", unwanted: "{b.test"},
+		"boot policy of a new TPM": {before: plain, after: plain + "boot = 'signed'\ntpm = '" + testTPMID("b") + "'", change: func(o *Observed) {
 			record := o.Hosts["a"]
 			record.HasBootSigners = new(true)
 			o.Hosts["a"] = record
-		}, "first []", "signed-boot"},
-		"boot policy": {plain, plain + alarm + "boot = 'enforce'", Options{}, func(o *Observed) {
+		}, want: "first []", unwanted: "signed-boot"},
+		"boot policy": {before: plain, after: plain + alarm + "boot = 'enforce'", change: func(o *Observed) {
 			o.LastBoots["a"] = &openbao.BootVerdict{State: bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "pin"}}
-		}, "first [bao write auth/tpm/host/a pcr_digests=pin]", "renew"},
+		}, want: "first [bao write auth/tpm/host/a pcr_digests=pin]", unwanted: "renew"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			header, _, _ := strings.Cut(oneHostFile, "nginx")

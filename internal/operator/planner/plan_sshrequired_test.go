@@ -7,8 +7,8 @@ import "testing"
 func TestSSHIsRequiredOnlyForFirstJoin(t *testing.T) {
 	unfinished := func(in *planInput) { in.Policies["a"] = joiningMarker + in.Policies["a"] }
 	planCases{
-		"unfinished join":                    {"", unfinished, "required=true", ""},
-		"unfinished join with a new profile": {`apache = ["b.test"]`, unfinished, "required=false", ""},
-		"upgrade":                            {"", func(in *planInput) { in.Version = "0.4.0" }, "required=false", ""},
+		"unfinished join":                    {change: unfinished, want: "required=true"},
+		"unfinished join with a new profile": {lines: `apache = ["b.test"]`, change: unfinished, want: "required=false"},
+		"upgrade":                            {change: func(in *planInput) { in.Version = "0.4.0" }, want: "required=false"},
 	}.run(t)
 }

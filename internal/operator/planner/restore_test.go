@@ -28,11 +28,11 @@ func TestRootCheck(t *testing.T) {
 		name, document, root string
 		want                 RootState
 	}{
-		{"trusts the issuing root", "earlier", "current", RootsMatch},
-		{"missed a replacement", "earlier", "old", RootsBehind},
-		{"followed a replacement that the snapshot predates", "now", "future", RootsAhead},
-		{"joined again after that replacement", "later", "future", RootsAhead},
-		{"finished a replacement that the snapshot interrupts", "earlier", "next", RootsAhead},
+		{name: "trusts the issuing root", document: "earlier", root: "current", want: RootsMatch},
+		{name: "missed a replacement", document: "earlier", root: "old", want: RootsBehind},
+		{name: "followed a replacement that the snapshot predates", document: "now", root: "future", want: RootsAhead},
+		{name: "joined again after that replacement", document: "later", root: "future", want: RootsAhead},
+		{name: "finished a replacement that the snapshot interrupts", document: "earlier", root: "next", want: RootsAhead},
 	} {
 		state, missing := check.Compare(&report.Report{Document: tc.document, Roots: []string{digests[tc.root]}})
 		if state != tc.want || state != RootsMatch && report.Digest(missing.Raw) != digests["current"] {

@@ -67,10 +67,10 @@ func TestUnlistedWildcardStaysOnlyWhileItIsHarmless(t *testing.T) {
 		roleEdits openbao.Fields
 		stays     bool
 	}{
-		"not pruned":        {withoutWildcard, nil, true},
-		"covers a new name": {withoutWildcard + shopTable, nil, false},
-		"was a pattern":     {withoutWildcard, openbao.Fields{"allow_glob_domains": true}, false},
-		"was not signed":    {withoutWildcard, openbao.Fields{"allow_wildcard_certificates": false}, false},
+		"not pruned":        {tables: withoutWildcard, stays: true},
+		"covers a new name": {tables: withoutWildcard + shopTable, stays: false},
+		"was a pattern":     {tables: withoutWildcard, roleEdits: openbao.Fields{"allow_glob_domains": true}, stays: false},
+		"was not signed":    {tables: withoutWildcard, roleEdits: openbao.Fields{"allow_wildcard_certificates": false}, stays: false},
 	} {
 		o := observedAfter(t, proxyTable)
 		o.applyChange(openbao.Patch(proxyRole, tc.roleEdits))
@@ -90,10 +90,10 @@ func TestPlanRefusesNewWildcardForOldAgent(t *testing.T) {
 		report *openbao.Report
 		want   string
 	}{
-		"no report":       {withoutWildcard, nil, "too old for the wildcard"},
-		"old agent":       {withoutWildcard, &openbao.Report{Report: report.Report{Version: "v9.0.0"}}, "too old for the wildcard"},
-		"new agent":       {withoutWildcard, &openbao.Report{Report: report.Report{Wildcards: true}}, ""},
-		"after downgrade": {proxyTable, &openbao.Report{}, ""}, // a refusal would prevent the upgrade
+		"no report":       {before: withoutWildcard, want: "too old for the wildcard"},
+		"old agent":       {before: withoutWildcard, report: &openbao.Report{Report: report.Report{Version: "v9.0.0"}}, want: "too old for the wildcard"},
+		"new agent":       {before: withoutWildcard, report: &openbao.Report{Report: report.Report{Wildcards: true}}},
+		"after downgrade": {before: proxyTable, report: &openbao.Report{}}, // a refusal would prevent the upgrade
 	} {
 		o := observedAfter(t, tc.before)
 		record := o.Hosts["proxy"]

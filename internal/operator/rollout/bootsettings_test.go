@@ -15,9 +15,9 @@ func TestBootSettingsFollowJoinOnlyIfItCreatedRecord(t *testing.T) {
 		change func(*testRun)
 		want   bool
 	}{
-		"created by the join":     {func(*testRun) {}, true},
-		"created from the TPM ID": {func(r *testRun) { r.host.TPM = webTPM }, false},
-		"enrolled earlier":        {func(r *testRun) { r.diff.New = false }, false},
+		"created by the join":     {change: func(*testRun) {}, want: true},
+		"created from the TPM ID": {change: func(r *testRun) { r.host.TPM = webTPM }, want: false},
+		"enrolled earlier":        {change: func(r *testRun) { r.diff.New = false }, want: false},
 	} {
 		r := newTestRun(t)
 		r.host.Boot = fleet.BootSigned

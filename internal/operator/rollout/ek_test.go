@@ -31,29 +31,29 @@ func TestUncertifiedTPMJoinsOnlyIfAdmitted(t *testing.T) {
 		r.applier.observed.Hosts["web"] = openbao.Host{TPMIDs: []attest.TPMID{webTPM}, AllowUncertifiedEK: true}
 	}
 	hostCases{
-		"not admitted":           {func(r *testRun) { r.host.TPM = webTPM }, "has no EK certificate", "[set-ek]"},
-		"admitted in the file":   {admitInFile, "[set-ek][join]", ""},
-		"admitted in the record": {admitInRecord, "[set-ek][join]", ""},
-		"file admits another TPM": {func(r *testRun) {
+		"not admitted":           {change: func(r *testRun) { r.host.TPM = webTPM }, want: "has no EK certificate", unwanted: "[set-ek]"},
+		"admitted in the file":   {change: admitInFile, want: "[set-ek][join]"},
+		"admitted in the record": {change: admitInRecord, want: "[set-ek][join]"},
+		"file admits another TPM": {change: func(r *testRun) {
 			admitInFile(r)
 			r.host.TPM = "other"
-		}, "has no EK certificate", "[set-ek]"},
-		"record admits another TPM": {func(r *testRun) {
+		}, want: "has no EK certificate", unwanted: "[set-ek]"},
+		"record admits another TPM": {change: func(r *testRun) {
 			admitInRecord(r)
 			r.host.TPM = "other"
 			r.identity.TPM = "other"
-		}, "has no EK certificate", "[set-ek]"},
-		"configured already": {func(r *testRun) {
+		}, want: "has no EK certificate", unwanted: "[set-ek]"},
+		"configured already": {change: func(r *testRun) {
 			admitInFile(r)
 			r.identity.CertificateMissing = false
-		}, "[join]", "[set-ek]"},
-		"configured without admission": {func(r *testRun) { r.identity.CertificateMissing = false }, "does not admit", "[join]"},
-		"certified":                    {func(r *testRun) { r.identity.EKCertificate = []byte{1} }, "[join]", "[set-ek]"},
-		"download is not confirmed": {func(r *testRun) {
+		}, want: "[join]", unwanted: "[set-ek]"},
+		"configured without admission": {change: func(r *testRun) { r.identity.CertificateMissing = false }, want: "does not admit", unwanted: "[join]"},
+		"certified":                    {change: func(r *testRun) { r.identity.EKCertificate = []byte{1} }, want: "[join]", unwanted: "[set-ek]"},
+		"download is not confirmed": {change: func(r *testRun) {
 			r.identity.Manufacturer = "AMD"
 			r.applier.Downloads = map[string]string{"web": "another URL"}
 			r.Client.Fail(context.Canceled) // no request can leave this machine
-		}, "was not confirmed", "[set-ek]"},
+		}, want: "was not confirmed", unwanted: "[set-ek]"},
 	}.run(t, func(r *testRun) {
 		r.identity.EKPublic = public
 		r.identity.CertificateMissing = true
@@ -72,10 +72,10 @@ func TestDownloadedCertificateMustMatchTPMAndVendor(t *testing.T) {
 		id             attest.TPMID
 		want, unwanted string
 	}{
-		{trusted, id, "<nil>", ""},
-		{trusted, webTPM, "for another TPM", ""},
-		{openbao.Fields{"firmware_roots": x509util.EncodePEM(otherVendor.Certificate)}, id, "", "<nil>"},
-		{baostub.Denied(), id, "permission denied", ""},
+		{config: trusted, id: id, want: "<nil>"},
+		{config: trusted, id: webTPM, want: "for another TPM"},
+		{config: openbao.Fields{"firmware_roots": x509util.EncodePEM(otherVendor.Certificate)}, id: id, unwanted: "<nil>"},
+		{config: baostub.Denied(), id: id, want: "permission denied"},
 	} {
 		s.Set("auth/tpm/config", tc.config)
 		err := verifyDownloadedEKCert(s.Client, tpm.EKCertificate, &remote.Identity{TPM: tc.id})

@@ -134,103 +134,103 @@ func nameHost(r *testRun) { r.applier.Options.NamedHosts = []string{"web"} }
 
 func TestApplyHostStopsAtFirstFailure(t *testing.T) {
 	hostCases{
-		"no failure":                     {nil, "PUT attest", "[upgrade]"},
-		"identification fails":           {func(r *testRun) { r.fail("identify") }, "identify failed", "PUT"},
-		"grant fails":                    {func(r *testRun) { r.Set("PUT grant", baostub.Broken()) }, "storage failed", "[join]"},
-		"join fails":                     {func(r *testRun) { r.fail("join") }, "join failed", "PUT joined"},
-		"no attestation after a failure": {func(r *testRun) { r.fail("join") }, "join failed", "PUT attest"},
-		"no SSH":                         {func(r *testRun) { r.diff.SSH = "" }, "PUT grant", "["},
-		"no join":                        {func(r *testRun) { r.diff.RunsJoin = false }, "[report]", "PUT joined"},
-		"SSH is optional":                {func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, "PUT joined", "[join]"},
-		"SSH is required": {func(r *testRun) {
+		"no failure":                     {want: "PUT attest", unwanted: "[upgrade]"},
+		"identification fails":           {change: func(r *testRun) { r.fail("identify") }, want: "identify failed", unwanted: "PUT"},
+		"grant fails":                    {change: func(r *testRun) { r.Set("PUT grant", baostub.Broken()) }, want: "storage failed", unwanted: "[join]"},
+		"join fails":                     {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "PUT joined"},
+		"no attestation after a failure": {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "PUT attest"},
+		"no SSH":                         {change: func(r *testRun) { r.diff.SSH = "" }, want: "PUT grant", unwanted: "["},
+		"no join":                        {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "[report]", unwanted: "PUT joined"},
+		"SSH is optional":                {change: func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, want: "PUT joined", unwanted: "[join]"},
+		"SSH is required": {change: func(r *testRun) {
 			r.failures["identify"] = remote.ErrManualJoin
 			r.diff.SSHRequired = true
-		}, "must join manually", "PUT"},
-		"old role goes last":             {nil, "DELETE old-role", ""},
-		"old role stays after a failure": {func(r *testRun) { r.fail("join") }, "join failed", "old-role"},
-		"old role stays while in use": {func(r *testRun) {
+		}, want: "must join manually", unwanted: "PUT"},
+		"old role goes last":             {want: "DELETE old-role"},
+		"old role stays after a failure": {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "old-role"},
+		"old role stays while in use": {change: func(r *testRun) {
 			r.served = []remote.InstalledCertificate{{KeptReason: "presented"}, {UnverifiedReason: "other certificate"}}
-		}, "PUT attest", "old-role"},
-		"old role stays without SSH": {func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, "PUT joined", "old-role"},
-		"failed host gains no names": {func(r *testRun) {
+		}, want: "PUT attest", unwanted: "old-role"},
+		"old role stays without SSH": {change: func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, want: "PUT joined", unwanted: "old-role"},
+		"failed host gains no names": {change: func(r *testRun) {
 			r.fail("identify")
 			r.diff.Removals = []string{"apache"}
 			r.diff.AddedNames = []planner.CertificateNames{{}}
-		}, "identify failed", "PUT"},
+		}, want: "identify failed", unwanted: "PUT"},
 	}.run(t, func(r *testRun) { r.diff.Retirements = []openbao.Change{openbao.Delete("old-role")} })
 }
 
 func TestApplyHostChecksTPM(t *testing.T) {
 	hostCases{
-		"enrolled with another TPM": {nil, "enrolled with a different one", "PUT"},
-		"file lists this TPM":       {func(r *testRun) { r.host.TPM = "other" }, "[join]", ""},
-		"file lists another TPM": {func(r *testRun) {
+		"enrolled with another TPM": {want: "enrolled with a different one", unwanted: "PUT"},
+		"file lists this TPM":       {change: func(r *testRun) { r.host.TPM = "other" }, want: "[join]"},
+		"file lists another TPM": {change: func(r *testRun) {
 			clear(r.applier.observed.Hosts)
 			r.host.TPM = webTPM
-		}, "lists a different one", "PUT"},
-		"TPM of another host": {func(r *testRun) { r.applier.observed.Hosts["db"] = openbao.Host{TPMIDs: []attest.TPMID{"other"}} }, "same TPM as host db", "PUT"},
-		"renewal": {func(r *testRun) {
+		}, want: "lists a different one", unwanted: "PUT"},
+		"TPM of another host": {change: func(r *testRun) { r.applier.observed.Hosts["db"] = openbao.Host{TPMIDs: []attest.TPMID{"other"}} }, want: "same TPM as host db", unwanted: "PUT"},
+		"renewal": {change: func(r *testRun) {
 			r.diff.RunsJoin = false
 			r.diff.Renewals = []string{"nginx"}
-		}, "enrolled with a different one", "[join]"},
+		}, want: "enrolled with a different one", unwanted: "[join]"},
 	}.run(t, func(r *testRun) { r.identity.TPM = "other" })
 }
 
 func TestApplyHostUpgradesBeforeJoining(t *testing.T) {
 	hostCases{
-		"upgrade":       {nil, "[upgrade][identify][join]", ""},
-		"named host":    {nameHost, "[replace]", ""},
-		"upgrade fails": {func(r *testRun) { r.fail("upgrade") }, "upgrade failed", "[identify]"},
-		"no join":       {func(r *testRun) { r.diff.RunsJoin = false }, "[upgrade][report]", ""},
-		"no agent":      {func(r *testRun) { r.failures["upgrade"] = remote.ErrNoAgent }, "[join]", ""},
-		"no agent and no join": {func(r *testRun) {
+		"upgrade":       {want: "[upgrade][identify][join]"},
+		"named host":    {change: nameHost, want: "[replace]"},
+		"upgrade fails": {change: func(r *testRun) { r.fail("upgrade") }, want: "upgrade failed", unwanted: "[identify]"},
+		"no join":       {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "[upgrade][report]"},
+		"no agent":      {change: func(r *testRun) { r.failures["upgrade"] = remote.ErrNoAgent }, want: "[join]"},
+		"no agent and no join": {change: func(r *testRun) {
 			r.failures["upgrade"] = remote.ErrNoAgent
 			r.diff.RunsJoin = false
-		}, "PUT grant", "PUT attest"},
-		"unreachable and no join": {func(r *testRun) {
+		}, want: "PUT grant", unwanted: "PUT attest"},
+		"unreachable and no join": {change: func(r *testRun) {
 			r.failures["upgrade"] = remote.ErrManualJoin
 			r.diff.RunsJoin = false
-		}, "PUT grant", "PUT joined"},
+		}, want: "PUT grant", unwanted: "PUT joined"},
 	}.run(t, func(r *testRun) { r.diff.Upgrade = &planner.Upgrade{To: "0.3.0"} })
 }
 
 func TestApplyHostStartsStoppedAgentOnlyIfNamed(t *testing.T) {
 	hostCases{
-		"stopped":         {nil, "[join --keep-stopped]", "[start]"},
-		"running":         {func(r *testRun) { r.stopped = false }, "[join]", "[start]"},
-		"named":           {nameHost, "[join][start]", ""},
-		"never logged in": {func(r *testRun) { clear(r.applier.observed.Hosts) }, "[join]", ""},
-		"unknown state":   {func(r *testRun) { r.fail("is-active") }, "is-active failed", "[join"},
-		"join fails": {func(r *testRun) {
+		"stopped":         {want: "[join --keep-stopped]", unwanted: "[start]"},
+		"running":         {change: func(r *testRun) { r.stopped = false }, want: "[join]", unwanted: "[start]"},
+		"named":           {change: nameHost, want: "[join][start]"},
+		"never logged in": {change: func(r *testRun) { clear(r.applier.observed.Hosts) }, want: "[join]"},
+		"unknown state":   {change: func(r *testRun) { r.fail("is-active") }, want: "is-active failed", unwanted: "[join"},
+		"join fails": {change: func(r *testRun) {
 			nameHost(r)
 			r.fail("join")
-		}, "join failed", "[start]"},
-		"join with the flag fails": {func(r *testRun) { r.fail("join --keep-stopped") }, "failed", "[join]"},
-		"old agent":                {func(r *testRun) { r.failures["join --keep-stopped"] = remote.ErrUnknownFlag }, "[join]", ""},
-		"old agent without profiles": {func(r *testRun) {
+		}, want: "join failed", unwanted: "[start]"},
+		"join with the flag fails": {change: func(r *testRun) { r.fail("join --keep-stopped") }, want: "failed", unwanted: "[join]"},
+		"old agent":                {change: func(r *testRun) { r.failures["join --keep-stopped"] = remote.ErrUnknownFlag }, want: "[join]"},
+		"old agent without profiles": {change: func(r *testRun) {
 			r.failures["join --keep-stopped"] = remote.ErrUnknownFlag
 			r.host.Programs = nil
-		}, "<nil>", "[join]"},
-		"old agent with settings": {func(r *testRun) {
+		}, want: "<nil>", unwanted: "[join]"},
+		"old agent with settings": {change: func(r *testRun) {
 			r.failures["join --keep-stopped"] = remote.ErrUnknownFlag
 			r.host.Settings = mustParse(t, "[host.web]\nalarm.command = [\"/bin/true\"]\n").Hosts[0].Settings
-		}, "too old", "[join]"},
+		}, want: "too old", unwanted: "[join]"},
 	}.run(t, func(r *testRun) { r.stopped = true })
 }
 
 func TestApplyHostRenewsOnlyIfJoinDidNot(t *testing.T) {
 	hostCases{
-		"current agent":        {func(r *testRun) { clear(r.failures) }, "[join --renew=nginx]\n", ""},
-		"join changed nothing": {nil, "[join][renew][join]", ""},
-		"only a renewal":       {func(r *testRun) { r.diff.RunsJoin = false }, "[renew]", ""},
-		"join renewed":         {func(r *testRun) { r.alreadyJoined = false }, "[join]", "[renew]"},
-		"nothing to renew":     {func(r *testRun) { r.diff.Renewals = nil }, "[report]", "[renew]"},
-		"join fails":           {func(r *testRun) { r.fail("join") }, "join failed", "[renew]"},
-		"renewal fails":        {func(r *testRun) { r.fail("renew") }, "renew failed", "[renew][join]"},
-		"join changed settings": {func(r *testRun) {
+		"current agent":        {change: func(r *testRun) { clear(r.failures) }, want: "[join --renew=nginx]\n"},
+		"join changed nothing": {want: "[join][renew][join]"},
+		"only a renewal":       {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "[renew]"},
+		"join renewed":         {change: func(r *testRun) { r.alreadyJoined = false }, want: "[join]", unwanted: "[renew]"},
+		"nothing to renew":     {change: func(r *testRun) { r.diff.Renewals = nil }, want: "[report]", unwanted: "[renew]"},
+		"join fails":           {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "[renew]"},
+		"renewal fails":        {change: func(r *testRun) { r.fail("renew") }, want: "renew failed", unwanted: "[renew][join]"},
+		"join changed settings": {change: func(r *testRun) {
 			r.alreadyJoined = false
 			r.diff.JoinFlags = []string{planner.SettingsFlag}
-		}, "[renew]", ""},
+		}, want: "[renew]"},
 	}.run(t, func(r *testRun) {
 		r.failures["join --renew=nginx"] = remote.ErrUnknownFlag
 		r.failures["join --settings=- --renew=nginx"] = remote.ErrUnknownFlag
@@ -241,14 +241,14 @@ func TestApplyHostRenewsOnlyIfJoinDidNot(t *testing.T) {
 
 func TestApplyHostWaitsForKeylimeServer(t *testing.T) {
 	hostCases{
-		"healthy server":   {func(r *testRun) { r.applier.failedServer = "" }, "[join]", ""},
-		"no Keylime agent": {func(r *testRun) { r.host.PushAgent = false }, "[join]", ""},
-		"join":             {func(r *testRun) { r.diff.AttestChanges = nil }, "depends on server", "PUT"},
-		"attestation":      {func(r *testRun) { r.diff.RunsJoin = false }, "depends on server", "PUT"},
-		"other changes": {func(r *testRun) {
+		"healthy server":   {change: func(r *testRun) { r.applier.failedServer = "" }, want: "[join]"},
+		"no Keylime agent": {change: func(r *testRun) { r.host.PushAgent = false }, want: "[join]"},
+		"join":             {change: func(r *testRun) { r.diff.AttestChanges = nil }, want: "depends on server", unwanted: "PUT"},
+		"attestation":      {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "depends on server", unwanted: "PUT"},
+		"other changes": {change: func(r *testRun) {
 			r.diff.RunsJoin = false
 			r.diff.AttestChanges = nil
-		}, "PUT grant", ""},
+		}, want: "PUT grant"},
 	}.run(t, func(r *testRun) {
 		r.applier.failedServer = "server"
 		r.host.PushAgent = true
@@ -259,29 +259,29 @@ func TestEnrolUndoesOnlyUnusedAdmission(t *testing.T) {
 	const approval = "PUT auth/tpm/approval/web"
 	loggedIn := openbao.Host{AKName: "00"}
 	hostCases{
-		"logged in":      {func(r *testRun) { r.Set(webPath, loggedIn) }, "[join]\n", "DELETE"},
-		"not logged in":  {nil, "DELETE auth/tpm/approval/web", "PUT joined"},
-		"joined earlier": {nil, "[join --renew=nginx][start]", "tombstone"},
-		"old agent":      {func(r *testRun) { r.failures["join --renew=nginx"] = remote.ErrUnknownFlag }, "[renew][join][start]", ""},
-		"has logged in by itself": {func(r *testRun) {
+		"logged in":      {change: func(r *testRun) { r.Set(webPath, loggedIn) }, want: "[join]\n", unwanted: "DELETE"},
+		"not logged in":  {want: "DELETE auth/tpm/approval/web", unwanted: "PUT joined"},
+		"joined earlier": {want: "[join --renew=nginx][start]", unwanted: "tombstone"},
+		"old agent":      {change: func(r *testRun) { r.failures["join --renew=nginx"] = remote.ErrUnknownFlag }, want: "[renew][join][start]"},
+		"has logged in by itself": {change: func(r *testRun) {
 			r.Set(webPath, loggedIn)
 			r.alreadyJoined = true
-		}, "[join --renew=nginx][start]", "DELETE"},
-		"approved at once":  {func(r *testRun) { r.Set(approval, openbao.Fields{"approved": true}) }, "DELETE " + webPath, ""},
-		"unreadable record": {func(r *testRun) { r.Set(webPath, baostub.Broken()) }, "[join]\n", "DELETE"},
-		"only another host logged in": {func(r *testRun) {
+		}, want: "[join --renew=nginx][start]", unwanted: "DELETE"},
+		"approved at once":  {change: func(r *testRun) { r.Set(approval, openbao.Fields{"approved": true}) }, want: "DELETE " + webPath},
+		"unreadable record": {change: func(r *testRun) { r.Set(webPath, baostub.Broken()) }, want: "[join]\n", unwanted: "DELETE"},
+		"only another host logged in": {change: func(r *testRun) {
 			r.Set(webPath, baostub.Denied())
 			r.Set("auth/tpm/hosts/detailed", baostub.Listing{"db": loggedIn, "web": openbao.Host{}})
-		}, "DELETE", ""},
-		"approval fails":         {func(r *testRun) { r.Set(approval, baostub.Broken()) }, "storage failed", "[join]"},
-		"approval is denied":     {func(r *testRun) { r.Set(approval, baostub.Denied()) }, "PUT " + webPath, ""},
-		"join fails":             {func(r *testRun) { r.fail("join") }, "DELETE", "renew"},
-		"renewal fails":          {func(r *testRun) { r.fail("join --renew=nginx") }, "DELETE", "[start]"},
-		"file lists the TPM":     {func(r *testRun) { r.host.TPM = webTPM }, "[join]", approval},
-		"read error is reported": {func(r *testRun) { r.Set(webPath, baostub.Broken()) }, "storage failed", "has not logged in"},
-		"role has no approvals": {func(r *testRun) {
+		}, want: "DELETE"},
+		"approval fails":         {change: func(r *testRun) { r.Set(approval, baostub.Broken()) }, want: "storage failed", unwanted: "[join]"},
+		"approval is denied":     {change: func(r *testRun) { r.Set(approval, baostub.Denied()) }, want: "PUT " + webPath},
+		"join fails":             {change: func(r *testRun) { r.fail("join") }, want: "DELETE", unwanted: "renew"},
+		"renewal fails":          {change: func(r *testRun) { r.fail("join --renew=nginx") }, want: "DELETE", unwanted: "[start]"},
+		"file lists the TPM":     {change: func(r *testRun) { r.host.TPM = webTPM }, want: "[join]", unwanted: approval},
+		"read error is reported": {change: func(r *testRun) { r.Set(webPath, baostub.Broken()) }, want: "storage failed", unwanted: "has not logged in"},
+		"role has no approvals": {change: func(r *testRun) {
 			r.Set(approval, baostub.Failure{Status: http.StatusBadRequest, Message: "needs way_in=pending"})
-		}, "PUT " + webPath, ""},
+		}, want: "PUT " + webPath},
 	}.run(t, func(r *testRun) {
 		clear(r.applier.observed.Hosts)
 		r.diff.New = true
@@ -293,20 +293,20 @@ func TestApplyHostActivatesBootPolicy(t *testing.T) {
 		r.applier.observed.Hosts["web"] = openbao.Host{TPMIDs: []attest.TPMID{webTPM}, PCRDigests: []string{"old"}}
 	}
 	hostCases{
-		"pins the boot":  {nil, `"pcr_digests":["new"]`, "signed-boot"},
-		"not planned":    {func(r *testRun) { r.diff.ActivatesBoot = false }, "PUT joined", "pcr_digests"},
-		"pinned already": {pin, "PUT joined", "pcr_digests"},
-		"new TPM": {func(r *testRun) {
+		"pins the boot":  {want: `"pcr_digests":["new"]`, unwanted: "signed-boot"},
+		"not planned":    {change: func(r *testRun) { r.diff.ActivatesBoot = false }, want: "PUT joined", unwanted: "pcr_digests"},
+		"pinned already": {change: pin, want: "PUT joined", unwanted: "pcr_digests"},
+		"new TPM": {change: func(r *testRun) {
 			pin(r)
 			r.diff.TPM = webTPM
-		}, "pcr_digests", ""},
-		"no login":    {func(r *testRun) { r.Set("auth/tpm/verdict/web", nil) }, "PUT joined", "pcr_digests"},
-		"signed boot": {func(r *testRun) { r.host.Boot = fleet.BootSigned }, `"accept":"id"`, `"signers"`},
-		"signed boot of a new host": {func(r *testRun) {
+		}, want: "pcr_digests"},
+		"no login":    {change: func(r *testRun) { r.Set("auth/tpm/verdict/web", nil) }, want: "PUT joined", unwanted: "pcr_digests"},
+		"signed boot": {change: func(r *testRun) { r.host.Boot = fleet.BootSigned }, want: `"accept":"id"`, unwanted: `"signers"`},
+		"signed boot of a new host": {change: func(r *testRun) {
 			r.host.Boot = fleet.BootSigned
 			r.diff.New = true
 			r.Set(webPath, openbao.Host{AKName: "00"})
-		}, `"signers"`, ""},
+		}, want: `"signers"`},
 	}.run(t, func(r *testRun) {
 		r.host.Boot = fleet.BootEnforce
 		r.diff.ActivatesBoot = true

@@ -20,24 +20,24 @@ func TestApplyHostMovesNamespaceOnlyIfNamedAndForced(t *testing.T) {
 	force := func(r *testRun) { r.applier.Options.Force = true }
 	isNew := func(r *testRun) { r.diff.New = true }
 	hostCases{
-		"neither":        {nil, refused, "PUT"},
-		"only named":     {nameHost, refused, "PUT"},
-		"only forced":    {force, refused, "PUT"},
-		"new host":       {isNew, refused, "PUT"},
-		"upgrade":        {func(r *testRun) { r.diff.Upgrade = new(planner.Upgrade) }, refused, "[upgrade]"},
-		"unreadable":     {func(r *testRun) { r.fail("document") }, "document failed", "PUT"},
-		"same namespace": {func(r *testRun) { r.applier.observed.Namespace = "staging" }, "[join]", ""},
-		"renewal": {func(r *testRun) {
+		"neither":        {want: refused, unwanted: "PUT"},
+		"only named":     {change: nameHost, want: refused, unwanted: "PUT"},
+		"only forced":    {change: force, want: refused, unwanted: "PUT"},
+		"new host":       {change: isNew, want: refused, unwanted: "PUT"},
+		"upgrade":        {change: func(r *testRun) { r.diff.Upgrade = new(planner.Upgrade) }, want: refused, unwanted: "[upgrade]"},
+		"unreadable":     {change: func(r *testRun) { r.fail("document") }, want: "document failed", unwanted: "PUT"},
+		"same namespace": {change: func(r *testRun) { r.applier.observed.Namespace = "staging" }, want: "[join]"},
+		"renewal": {change: func(r *testRun) {
 			r.diff.RunsJoin = false
 			r.diff.Renewals = []string{"nginx"}
-		}, refused, "PUT"},
+		}, want: refused, unwanted: "PUT"},
 	}.run(t, inStaging)
 	hostCases{
-		"move to a new fleet": {isNew, "[join --force]", ""},
-		"move back":           {nil, "[join --force]", ""},
+		"move to a new fleet": {change: isNew, want: "[join --force]"},
+		"move back":           {want: "[join --force]"},
 	}.run(t, inStaging, nameHost, force)
 	hostCases{
-		"damaged document of a new host":       {isNew, "unknown namespace", "PUT"},
-		"damaged document of an enrolled host": {nil, "[join]", ""},
+		"damaged document of a new host":       {change: isNew, want: "unknown namespace", unwanted: "PUT"},
+		"damaged document of an enrolled host": {want: "[join]"},
 	}.run(t, func(r *testRun) { r.joinedDocument = "{" })
 }
