@@ -79,7 +79,8 @@ func (c *applyCommand) Run(s *session) error {
 	}
 	// Stop here if OpenBao already matches the fleet file. Pending migrations are skipped if no
 	// operator can confirm them, so that scripts do not fail.
-	if diff.Empty() && (len(diff.Migrations()) == 0 || !c.Yes && !s.isInteractive()) {
+	canConfirm := c.Yes || s.isInteractive()
+	if diff.Empty() && (len(diff.Migrations) == 0 || !canConfirm) {
 		return c.reportDrift(s, bao, r, output, diff)
 	}
 	if err := termcolor.PrintJSONOrTable(s.stderr, false, diff, printPlanToConfirm); err != nil {
@@ -280,6 +281,9 @@ func printHostResult(rows io.Writer, r *rollout.Result) {
 	for _, line := range r.InEffect {
 		termsafe.Fprintf(rows, "%sin effect: %s\n", termsafe.Text(prefix), line)
 	}
+	for _, line := range describeSteps(r) {
+		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(prefix), line)
+	}
 	switch {
 	case r.HeldBack:
 	case len(r.ManualJoinArgs) > 0:
@@ -348,10 +352,20 @@ func formatFailure(r *rollout.Result) string {
 		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}
 	printEach(&reason, "  in effect in OpenBao: %s\n", r.InEffect)
-	// List the skipped changes only if OpenBao returned an error response. Other failures affect
-	// all hosts, and "omen plan" lists their changes.
-	if len(r.SkippedChanges) > 0 && openbao.IsResponseError(r.Err) {
-		termsafe.Fprintf(&reason, "  not done: %s\n", strings.Join(r.SkippedChanges, ", "))
-	}
+	printEach(&reason, "  %s\n", describeSteps(r))
+	printEach(&reason, "  note: %s\n", r.Notes)
 	return reason.String()
+}
+
+// describeSteps returns one line for each outcome that some of a host's steps have had.
+func describeSteps(r *rollout.Result) (lines []string) {
+	add := func(label string, sentences []string) {
+		if len(sentences) > 0 {
+			lines = append(lines, label+": "+strings.Join(sentences, "; "))
+		}
+	}
+	add("done", r.Done)
+	add("not finished", r.Unfinished)
+	add("not done", r.NotDone)
+	return lines
 }

@@ -55,7 +55,7 @@ web5  done
 // While it asks for confirmation, "omen apply" must not suggest what it is about to do itself.
 func TestPlanOmitsHintsThatApplyCarriesOut(t *testing.T) {
 	diff := &planner.Diff{
-		Hosts: []*planner.HostDiff{{Host: "web3", SSH: "root@web3", Rejoin: true, RunsJoin: true}, {Host: "web5", Rejoin: true}},
+		Hosts: []*planner.HostDiff{{Host: "web3", SSH: "root@web3", Rejoin: true}, {Host: "web5", Rejoin: true}},
 		Drifts: []*planner.Drift{
 			{Host: "web3", Problem: "lacks trust", Hint: "join web3", JoinArgs: []string{"trust"}, Planned: true},
 			{Host: "web3", Problem: "has expired", Hint: "inspect web3"},

@@ -65,7 +65,7 @@ func printDownloads(w io.Writer, diff *planner.Diff, downloads map[string]string
 // warnAboutDownloads adds a warning to diff if a new host may need its EK certificate downloaded
 // from the TPM vendor.
 func warnAboutDownloads(file *fleet.Fleet, diff *planner.Diff) {
-	mayNeedDownload := func(d *planner.HostDiff) bool { return d.RunsJoin && !d.Rejoin && !file.Find(d.Host).Uncertified }
+	mayNeedDownload := func(d *planner.HostDiff) bool { return d.RunsJoin() && !d.Rejoin && !file.Find(d.Host).Uncertified }
 	if slices.ContainsFunc(diff.Hosts, mayNeedDownload) {
 		diff.Warnings = append(diff.Warnings, "if a new host's TPM stores no EK certificate, applying this plan offers to download it from "+
 			ekservice.AMDHost+" or "+ekservice.IntelHost)

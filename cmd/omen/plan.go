@@ -134,14 +134,9 @@ func printPlan(w io.Writer, diff *planner.Diff) {
 		printHostDiff(w, d)
 	}
 	printEach(w, "note: %s\n", diff.Warnings)
-	if len(diff.ReportRuleChanges) > 0 {
-		termsafe.Fprintf(w, "note: \"omen apply\" updates the policy of %s to allow status reports\n", abbreviateList(slices.Sorted(maps.Keys(diff.ReportRuleChanges))))
-	}
-	if len(diff.OrderMarkerChanges) > 0 {
-		termsafe.Fprintf(w, "note: after the next \"omen apply\", reordering names changes the common name for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.OrderMarkerChanges))))
-	}
-	if len(diff.TTLMarkerChanges) > 0 {
-		termsafe.Fprintf(w, "note: applying this plan makes a ttl above 24h take effect for %s\n", abbreviateList(slices.Sorted(maps.Keys(diff.TTLMarkerChanges))))
+	migrated := diff.MigratedHosts()
+	for _, sentence := range slices.Sorted(maps.Keys(migrated)) {
+		termsafe.Fprintf(w, "note: "+sentence+"\n", abbreviateList(migrated[sentence]))
 	}
 	switch {
 	case diff.Differs():

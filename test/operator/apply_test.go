@@ -61,7 +61,7 @@ func TestPlanAndApply(t *testing.T) {
 	baoProxy.DenyWrites("/sys/policies/acl/omen-host-web4")
 	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  to finish, run the join command on the host. To print that command, run: omen join-command nginx$`,
 		`(?m)^web4: write sys/policies/acl/omen-host-web4: HTTP 403: permission denied$`, `(?m)^  hint: log in with a token that is allowed to do this`,
-		`(?m)^  not done: write sys/policies/acl/omen-host-web4, write auth/tpm/host/web4$`,
+		`(?m)^  not done: update the host's policy; enrol the TPM$`,
 		"error: apply failed on 1 of 2 hosts: web4", `hint: .*"omen apply" again`)
 	t.Setenv("BAO_ADDR", address)
 

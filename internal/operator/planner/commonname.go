@@ -5,7 +5,6 @@ package planner
 import (
 	"cmp"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
@@ -22,33 +21,36 @@ const orderMarker = "# the common names of this host follow the fleet file\n"
 func commonNameCandidates(names []string) []string {
 	return lists.Filter(names, func(name string) bool {
 		_, err := netip.ParseAddr(name)
-		return err != nil && !strings.Contains(name, "/") && name != "localhost" && len(name) <= 64
+		if err == nil || strings.Contains(name, "/") { // an address or a network
+			return false
+		}
+		return name != "localhost" && len(name) <= 64
 	})
 }
 
 func commonNameOf(names []string) string { return cmp.Or(commonNameCandidates(names)...) }
 
 // planCommonName returns the order of names that a certificate's PKI role gets.
-func (c *comparison) planCommonName(d *HostDiff, cert fleet.Certificate, current []string) []string {
+func (p *hostPlanner) planCommonName(step *Step, roles *rolePlan, cert fleet.Certificate, current []string) []string {
 	from, to := commonNameOf(current), commonNameOf(cert.Names)
-	if from == to || d.New {
+	if from == to || p.isNew {
 		return cert.Names
 	}
-	isRequested := strings.Contains(c.observed.Policies[d.Host], orderMarker) || slices.Contains(c.options.NamedHosts, d.Host)
+	isRequested := strings.Contains(p.observed.Policies[p.host.Name], orderMarker) || p.isNamed
 	if !isRequested && lists.SameSet(commonNameCandidates(current), commonNameCandidates(cert.Names)) {
-		d.keepsOldOrder = true
-		c.warnf(`%s: the common name for %s is %s, but the file lists %s first. To change it, run "%s"`, d.Host, cert.Name, from, to, termsafe.Command("omen", "apply", d.Host))
+		roles.keepsOldOrder = true
+		p.warnf(`%s: the common name for %s is %s, but the file lists %s first. To change it, run "%s"`, p.host.Name, cert.Name, from, to, termsafe.Command("omen", "apply", p.host.Name))
 		return lists.Union([]string{from}, cert.Names...)
 	}
-	d.addDetail("%s: change the common name to %s", cert.Name, to)
-	d.certsWithChangedNames = append(d.certsWithChangedNames, cert.Name)
+	step.announce(aboutAccess, "%s: change the common name to %s", cert.Name, to)
+	roles.changed = append(roles.changed, cert.Name)
 	return cert.Names
 }
 
 // withOrderMarker adds the marker to the policy of a host for which the order of names matters.
-func (d *HostDiff) withOrderMarker(policy string) string {
-	for _, names := range d.certificateNames {
-		if len(commonNameCandidates(names)) > 1 && !d.keepsOldOrder {
+func (roles *rolePlan) withOrderMarker(policy string) string {
+	for _, names := range roles.names {
+		if len(commonNameCandidates(names)) > 1 && !roles.keepsOldOrder {
 			return strings.TrimSuffix(policy, "\n") + "\n" + orderMarker
 		}
 	}

@@ -39,8 +39,7 @@ type Options struct {
 func Compare(f *fleet.Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
 		fleet: f, observed: observed, options: o, claimOwners: map[fleet.Claim]*fleet.Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*fleet.Host{},
-		diff: &Diff{Hosts: []*HostDiff{}, Warnings: []string{}, Drifts: []*Drift{}, Unreported: []string{},
-			ReportRuleChanges: map[string]openbao.Change{}, OrderMarkerChanges: map[string]openbao.Change{}, TTLMarkerChanges: map[string][]openbao.Change{}},
+		diff: &Diff{Hosts: []*HostDiff{}, Warnings: []string{}, Drifts: []*Drift{}, Unreported: []string{}},
 	}
 	for _, h := range f.Hosts {
 		if h.PreviousName != "" {
@@ -63,7 +62,7 @@ func Compare(f *fleet.Fleet, observed *Observed, o Options) (*Diff, error) {
 		c.findReleasingHosts()
 	}
 	for _, h := range lists.Filter(f.Hosts, observed.Covers) {
-		if d := c.planHost(h); len(d.NameReleases)+len(d.Withdrawals)+len(d.Changes)+len(d.AttestChanges) > 0 || d.SSH != "" {
+		if d := c.planHost(h); slices.ContainsFunc(d.Steps, (*Step).HasWork) {
 			c.diff.Hosts = append(c.diff.Hosts, d)
 		}
 	}
@@ -187,7 +186,10 @@ func (c *comparison) managedCertificate(path string) (program.Certificate, bool)
 	_, role, _ := strings.Cut(path, "/roles/")
 	host, name, _ := strings.Cut(role, ".")
 	cert, ok := program.CertificateByName(name)
-	return cert, ok && c.observed.mountFor(cert)+"/roles/"+role == path && (c.listsCertificate(host, name) || c.isManagedRole(path, cert))
+	if !ok || c.observed.mountFor(cert)+"/roles/"+role != path {
+		return cert, false
+	}
+	return cert, c.listsCertificate(host, name) || c.isManagedRole(path, cert)
 }
 
 // listsCertificate reports whether the file assigns the named certificate to host.
@@ -212,8 +214,10 @@ func (c *comparison) warnAboutOldAgents() {
 	for _, d := range c.diff.Hosts {
 		record, _ := c.observed.RecordOf(c.fleet.Find(d.Host))
 		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.SupportedByV02)
-		hasToJoin := d.Rejoin || !record.HasLoggedIn()
-		if hasToJoin && record.Report == nil && d.Upgrade == nil && len(newerPrograms) > 0 {
+		switch {
+		case record.HasLoggedIn() && !d.Rejoin:
+		case record.Report != nil, d.Upgrade != nil:
+		case len(newerPrograms) > 0:
 			hosts = append(hosts, d.Host)
 			programs = append(programs, program.SummarizeArgs(newerPrograms)...)
 		}

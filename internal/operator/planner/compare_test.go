@@ -111,6 +111,20 @@ func mustCompare(t *testing.T, f *fleet.Fleet, observed *Observed, o Options) *D
 	return plan
 }
 
+func requestsIn(d *HostDiff, phases ...Phase) (requests []openbao.Change) {
+	for _, phase := range phases {
+		requests = append(requests, d.Steps.In(phase).Requests()...)
+	}
+	return requests
+}
+
+func effectsOf(d *HostDiff) (effects []string) {
+	for _, step := range d.Steps.Ordered() {
+		effects = append(effects, step.Effects...)
+	}
+	return effects
+}
+
 func planLines(diff *Diff) []string {
 	lines := []string{}
 	for _, d := range diff.Hosts {
@@ -167,7 +181,7 @@ func TestCompareScenarios(t *testing.T) {
 				observed.Hosts["web4"] = openbao.Host{TPMIDs: observed.Hosts["web4"].TPMIDs, Roles: []string{"omen"}, LastSeen: time.Now()}
 			}, want: []string{"~ web4  finish joining over SSH (root@web4)"}},
 			{file: twoHostsFile, mutate: func(observed *Observed) {
-				observed.applyChange(mustCompare(t, mustParse(t, twoHostsFile), observed, Options{}).Hosts[0].AfterJoin)
+				observed.applyChange(mustCompare(t, mustParse(t, twoHostsFile), observed, Options{}).Hosts[0].Steps.In(Confirm).Requests()[0])
 			}, want: []string{}},
 		},
 		"this machine": {
@@ -282,8 +296,8 @@ func TestCompareScenarios(t *testing.T) {
 					observed.applyChange(c)
 				}
 				for _, d := range mustCompare(t, f, observed, step.options).Hosts {
-					if len(d.Changes)+len(d.Withdrawals)+len(d.NameReleases) > 0 {
-						t.Errorf("a second plan still has changes: %s  %s %v", d.Host, d, d.Changes)
+					if left := requestsIn(d, Release, Withdraw, Grant); len(left) > 0 {
+						t.Errorf("a second plan still has changes: %s  %s %v", d.Host, d, left)
 					}
 				}
 			}

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package planner compares a fleet file with the state of OpenBao.
+// Package planner compares a fleet file with the state of OpenBao, and plans the steps that make OpenBao
+// and the hosts match the file.
 //
-// Start with [Compare], which takes the file and the [Observed] state, and returns a [Diff]. The Diff
-// describes the changes for each host and holds the requests that apply them. Compare also checks what the
+// Start with [Step] and [Phase], and then read planHost. [Compare] takes the file and the [Observed] state,
+// and returns a [Diff] with one list of steps for each host. The plan's text, its JSON, its bao commands,
+// its execution and the report after a failure all come from those lists. Compare also checks what the
 // hosts have reported, and records each mismatch as a [Drift].
 //
-// The package performs no I/O. Package snapshot reads the state, and package rollout sends the requests.
+// The package performs no I/O. Package snapshot reads the state, and package rollout runs the steps.
 package planner

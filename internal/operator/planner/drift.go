@@ -12,7 +12,6 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
@@ -62,11 +61,12 @@ func (drift *Drift) markPlanned() {
 // driftCollector records the drift of one host, and the actions that would fix it.
 type driftCollector struct {
 	*comparison
-	host      *fleet.Host
-	joinArgs  []string // arguments of the host's join command
-	needsJoin bool     // whether the host has to join again
-	removals  []string // profiles to remove from the host
-	renewals  []string // certificates that no longer match their PKI roles
+	host        *fleet.Host
+	joinArgs    []string // arguments of the host's join command
+	negatedArgs []string // those of joinArgs that remove a setting
+	needsJoin   bool     // whether the host has to join again
+	removals    []string // profiles to remove from the host
+	renewals    []string // certificates that no longer match their PKI roles
 
 	fixedByJoin    []*Drift // drifts that go away when the host joins
 	fixedByRenewal []*Drift // drifts that go away when the certificates in renewals are renewed
@@ -78,37 +78,37 @@ type driftCollector struct {
 
 // collectDrift compares a host's report with the file. It checks certificates against the names
 // that the host's PKI roles will allow after the plan is applied.
-func (c *comparison) collectDrift(d *HostDiff, h *fleet.Host, record openbao.Host) *driftCollector {
-	d.NegatedArgs = c.negatedArgs(d, h, record.LastReport())
-	dc := &driftCollector{comparison: c, host: h, joinArgs: append(h.JoinArgs(), d.NegatedArgs...)}
-	switch condition.OfRecord(record) {
+func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftCollector {
+	negated := p.argsToNegate(p.host, p.record.LastReport(), grants)
+	dc := &driftCollector{comparison: p.comparison, host: p.host, negatedArgs: negated, joinArgs: append(p.host.JoinArgs(), negated...)}
+	switch condition.OfRecord(p.record) {
 	case condition.Blocked:
-		c.diff.Blocked = append(c.diff.Blocked, h.Name)
-		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", h.Name), "the host is %s", record.State)
+		p.diff.Blocked = append(p.diff.Blocked, p.host.Name)
+		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", p.host.Name), "the host is %s", p.record.State)
 	case condition.NeverLoggedIn:
 		dc.addJoinDrift(false, "the host has not joined yet")
 	case condition.Unreported:
-		c.diff.Unreported = append(c.diff.Unreported, h.Name)
+		p.diff.Unreported = append(p.diff.Unreported, p.host.Name)
 		dc.compareSettings(new(report.Report))
-		if len(h.Extras()) > 0 {
-			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(h.Extras()), " "))
+		if len(p.host.Extras()) > 0 {
+			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(p.host.Extras()), " "))
 		}
 	default:
-		if record.Report.Document != "" { // skip hosts whose agent.toml was written by hand
-			dc.compareRoots(&record.Report.Report)
+		if p.record.Report.Document != "" { // skip hosts whose agent.toml was written by hand
+			dc.compareRoots(&p.record.Report.Report)
 			if dc.needsTrustRoot {
 				return dc // no other drift can be fixed until the root is trusted
 			}
-			dc.compareDocument(&record.Report.Report)
-			dc.compareCertificates(record.Report, d)
+			dc.compareDocument(&p.record.Report.Report)
+			dc.compareCertificates(p.record.Report, roles)
 		}
-		dc.compareSettings(&record.Report.Report)
-		dc.compareExtras(&record.Report.Report, d.NegatedArgs)
-		for _, reported := range record.Report.Certificates {
-			dc.checkCertificate(record, reported)
+		dc.compareSettings(&p.record.Report.Report)
+		dc.compareExtras(&p.record.Report.Report, negated)
+		for _, reported := range p.record.Report.Certificates {
+			dc.checkCertificate(p.record, reported)
 		}
 	}
-	dc.compareSecrets(record.LastReport())
+	dc.compareSecrets(p.record.LastReport())
 	return dc
 }
 
@@ -133,14 +133,14 @@ func (dc *driftCollector) addRenewalDrift(certificate, hint, format string, args
 	return drift
 }
 
-// markPlannedDrifts marks the drifts that the join or the renewals in d will fix.
-func (dc *driftCollector) markPlannedDrifts(d *HostDiff) {
-	if d.RunsJoin {
+// markPlannedDrifts marks the drifts that the join or the renewals of a visit will fix.
+func (dc *driftCollector) markPlannedDrifts(v visit) {
+	if v.joins {
 		for _, drift := range dc.fixedByJoin {
 			drift.markPlanned()
 		}
 	}
-	if len(d.Renewals) > 0 {
+	if len(v.renewals) > 0 {
 		for _, drift := range dc.fixedByRenewal {
 			drift.markPlanned()
 		}
@@ -181,12 +181,16 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 	dc.addJoinDrift(true, "the host has outdated addresses or CAs for OpenBao")
 }
 
-// followsRotation reports whether a host can pick up the mount's current roots without joining
-// again. The mount path must be unchanged. The host must also already trust one of the current
-// roots, unless it uses no roots at all.
+// followsRotation reports whether a host can pick up the mount's current roots without joining again.
 func followsRotation(r *report.Report, previous, current *joindoc.Mount) bool {
 	trusted := slices.Concat(r.Roots, r.SystemRoots)
-	return previous != nil && current != nil && previous.Path == current.Path && (len(trusted) == 0 || slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool {
-		return slices.Contains(trusted, report.Digest(root.Raw))
-	}))
+	switch {
+	case previous == nil, current == nil:
+		return false
+	case previous.Path != current.Path:
+		return false
+	case len(trusted) == 0: // the host uses no roots at all
+		return true
+	}
+	return slices.ContainsFunc(current.Roots(), func(root *x509.Certificate) bool { return slices.Contains(trusted, report.Digest(root.Raw)) })
 }

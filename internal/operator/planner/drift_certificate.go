@@ -19,8 +19,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-func (dc *driftCollector) compareCertificates(r *openbao.Report, d *HostDiff) {
-	names := d.certificateNames
+func (dc *driftCollector) compareCertificates(r *openbao.Report, roles *rolePlan) {
+	names := roles.names
 	for _, cert := range dc.host.Certificates() {
 		reported, configured := r.Find(cert.Name)
 		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
@@ -33,7 +33,7 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, d *HostDiff) {
 	}
 	for _, reported := range r.Certificates {
 		if _, allowed := names[reported.Name]; !allowed && !dc.isUnmanaged(reported.Name) {
-			dc.addLeftoverDrift(reported, d.successors[reported.Name])
+			dc.addLeftoverDrift(reported, roles.successors[reported.Name])
 		}
 	}
 }
@@ -62,8 +62,11 @@ func (dc *driftCollector) addLeftoverDrift(reported report.Certificate, successo
 // operator created its PKI role or because it belongs to no program.
 func (dc *driftCollector) isUnmanaged(name string) bool {
 	cert, known := program.CertificateByName(name)
+	if !known {
+		return true
+	}
 	path := dc.observed.rolePath(fleet.Certificate{Certificate: cert, Host: dc.host.Name})
-	return !known || dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
+	return dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
 }
 
 // compareContent schedules a renewal if a certificate has different names or a different lifetime than it

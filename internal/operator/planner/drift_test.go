@@ -128,7 +128,7 @@ func TestCompareReportsDrift(t *testing.T) {
 			for _, host := range diff.Unreported {
 				got = append(got, "unknown "+host)
 			}
-			for host := range diff.ReportRuleChanges {
+			for _, host := range diff.MigratedHosts()[addsReportRule] {
 				got = append(got, "rule "+host)
 			}
 			if !slices.Equal(got, tc.want) || diff.Differs() != tc.wantDiffers {

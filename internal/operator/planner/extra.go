@@ -43,10 +43,10 @@ func (c *comparison) checkTrust() {
 	}
 }
 
-// negatedArgs returns the join arguments, such as "no-trust", that remove settings from a host. The
+// argsToNegate returns the join arguments, such as "no-trust", that remove settings from a host. The
 // candidates are the settings that the host reports but the file does not list. It warns about each
-// candidate that it leaves in place, unless planGrants has already warned about it.
-func (c *comparison) negatedArgs(d *HostDiff, h *fleet.Host, r *report.Report) (args []string) {
+// candidate that it leaves in place, unless decideGrants has already warned about it.
+func (c *comparison) argsToNegate(h *fleet.Host, r *report.Report, grants grantPlan) (args []string) {
 	for _, e := range lists.Subtract(reportedExtras(r), h.Extras()...) {
 		switch {
 		case r.Document == "": // the host is configured manually in agent.toml
@@ -62,7 +62,7 @@ func (c *comparison) negatedArgs(d *HostDiff, h *fleet.Host, r *report.Report) (
 			if e.Kind == program.KeylimeSettingPrefix && e.Name != program.KeyAgentVersion {
 				c.diff.Warnings = lists.Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
 			}
-		case !slices.Contains(d.newGrants, e):
+		case !slices.Contains(grants.after, e):
 			c.warnf(`%s still has the setting %s, which is not in the fleet file. To remove it, run "omen apply --prune"`, h.Name, e)
 		}
 	}
@@ -71,18 +71,19 @@ func (c *comparison) negatedArgs(d *HostDiff, h *fleet.Host, r *report.Report) (
 
 // describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
 // warnings about the limits of that trust.
-func (c *comparison) describeNewTrust(d *HostDiff, h *fleet.Host, r *report.Report) {
-	if !d.RunsJoin && !d.New || !slices.ContainsFunc(lists.Subtract(h.Extras(), reportedExtras(r)...), isTrust) {
+func (p *hostPlanner) describeNewTrust(step *Step) {
+	r := p.record.LastReport()
+	if !slices.ContainsFunc(lists.Subtract(p.host.Extras(), reportedExtras(r)...), isTrust) {
 		return
 	}
 	warning := ""
-	if h.TrustAnyName && slices.ContainsFunc(c.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.HasDNSConstraints(root) }) {
+	if p.host.TrustAnyName && slices.ContainsFunc(p.observed.PKI.Roots(), func(root *x509.Certificate) bool { return !issuer.HasDNSConstraints(root) }) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
-	d.addDetail("add the root CA to the system trust store%s", warning)
-	c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.TrustVisibilityNote)
-	if slices.ContainsFunc(c.observed.PKI.Roots(), issuer.HasDNSConstraints) {
-		c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.NameConstraintsNote)
+	step.announce(aboutSettings, "add the root CA to the system trust store%s", warning)
+	p.diff.Warnings = lists.Union(p.diff.Warnings, "trust: "+program.TrustVisibilityNote)
+	if slices.ContainsFunc(p.observed.PKI.Roots(), issuer.HasDNSConstraints) {
+		p.diff.Warnings = lists.Union(p.diff.Warnings, "trust: "+program.NameConstraintsNote)
 	}
 }
 

@@ -111,8 +111,8 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 				tc.mutate(observed)
 			}
 			diff := mustCompare(t, mustParse(t, oneHostFile+tc.file), observed, Options{Prune: tc.prune})
-			if got := planAndDriftLines(diff); !slices.Equal(got, tc.want) || len(diff.ReportRuleChanges) > 0 {
-				t.Errorf("%q, rules %v", got, diff.ReportRuleChanges)
+			if got := planAndDriftLines(diff); !slices.Equal(got, tc.want) || len(diff.MigratedHosts()[addsReportRule]) > 0 {
+				t.Errorf("%q, rules %v", got, diff.MigratedHosts()[addsReportRule])
 			}
 		})
 	}

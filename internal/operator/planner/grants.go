@@ -3,7 +3,6 @@
 package planner
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -29,10 +28,9 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 
 // currentGrants returns the grants that omen has written to the host's policy. It ignores a rule
 // that has the path of a grant but different content, because an operator wrote that rule.
-func (c *comparison) currentGrants(d *HostDiff) []program.Extra {
-	policy, _ := openbao.ParseRules(c.basePolicy(d)) // an invalid policy has no managed rules
-	host := cmp.Or(d.PreviousName, d.Host)
-	return lists.Filter(fleet.BuildExtras(SecretsInPolicy(policy, host), false, false, true), func(e program.Extra) bool { return hasRules(policy, c.grantRules(host, e)) })
+func (p *hostPlanner) currentGrants() []program.Extra {
+	policy, _ := openbao.ParseRules(p.basePolicy()) // an invalid policy has no managed rules
+	return lists.Filter(fleet.BuildExtras(SecretsInPolicy(policy, p.name), false, false, true), func(e program.Extra) bool { return hasRules(policy, p.grantRules(p.name, e)) })
 }
 
 // SecretsInPolicy returns the sorted names of the secrets below kv/data/hosts/HOST for which policy
@@ -47,28 +45,37 @@ func SecretsInPolicy(policy openbao.Rules, host string) (names []string) {
 	return names
 }
 
-// planGrants determines which grants the host has after the changes. The host keeps grants that the
+// grantPlan holds a host's grants in its present policy, and after the plan.
+type grantPlan struct{ before, after []program.Extra }
+
+func (g grantPlan) gained() []program.Extra { return lists.Subtract(g.after, g.before...) }
+
+func (g grantPlan) lost() []program.Extra { return lists.Subtract(g.before, g.after...) }
+
+// decideGrants determines which grants the host has after the plan. The host keeps grants that the
 // file does not list, unless shouldRemove returns true for them.
-func (c *comparison) planGrants(d *HostDiff, h *fleet.Host) {
-	d.oldGrants = c.currentGrants(d)
-	d.newGrants = fleet.BuildExtras(h.Secrets, false, false, h.Quarantine == fleet.On)
-	for _, e := range lists.Subtract(d.newGrants, d.oldGrants...) {
-		d.addDetail("grant permission to %s", describeGrant(e))
-	}
-	for _, e := range lists.Subtract(d.oldGrants, d.newGrants...) {
-		if c.shouldRemove(h, e) {
-			d.addDetail("remove the permission to %s", describeGrant(e))
-		} else {
-			d.newGrants = append(d.newGrants, e)
-			c.warnAboutAccess(d, `still has permission to %s. To remove it, run "omen apply --prune"`, describeGrant(e))
+func (p *hostPlanner) decideGrants() grantPlan {
+	grants := grantPlan{before: p.currentGrants(), after: fleet.BuildExtras(p.host.Secrets, false, false, p.host.Quarantine == fleet.On)}
+	for _, e := range grants.lost() {
+		if !p.shouldRemove(p.host, e) {
+			grants.after = append(grants.after, e)
+			p.warnAboutAccess(`still has permission to %s. To remove it, run "omen apply --prune"`, describeGrant(e))
 		}
 	}
+	return grants
 }
 
 // shouldRemove reports whether to remove a setting that the host has but the file does not list.
-// That is the case when pruning, or if the file sets "trust" or "quarantine" to false.
 func (c *comparison) shouldRemove(h *fleet.Host, e program.Extra) bool {
-	return c.options.Prune || isTrust(e) && h.Trust == fleet.Off || e.Kind == program.Quarantine && h.Quarantine == fleet.Off
+	switch {
+	case c.options.Prune:
+		return true
+	case isTrust(e):
+		return h.Trust == fleet.Off
+	case e.Kind == program.Quarantine:
+		return h.Quarantine == fleet.Off
+	}
+	return false
 }
 
 func describeGrant(e program.Extra) string {

@@ -10,8 +10,6 @@ import (
 
 	"github.com/BurntSushi/toml"
 
-	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -22,21 +20,25 @@ var packagedPath = regexp.MustCompile(`^(/usr)?/(s?bin|lib|lib64|libexec|share)/
 
 // warnAboutHooks warns if a host gets a new command or a new runtime policy, and the command's
 // program is in no package. The plan cannot be sure, because only the tenant can read a policy.
-func (c *comparison) warnAboutHooks(d *HostDiff, h *fleet.Host, r *report.Report) {
-	commands := lists.Filter(h.Settings.Keys(), settings.Key.IsCommand)
+func (p *hostPlanner) warnAboutHooks() {
+	commands := lists.Filter(p.host.Settings.Keys(), settings.Key.IsCommand)
 	if len(commands) == 0 {
 		return
 	}
-	changes, _ := c.settingsDiff(h, r)
-	stored := c.observed.Keylime.Record(cmp.Or(d.PreviousName, h.Name)).Settings
-	for _, policy := range c.runtimePolicies(d, h) {
-		isNewPolicy := policy != "" && policy == h.Policy && (stored == nil || stored.Policy != policy)
+	changes, _ := p.settingsDiff(p.host, p.record.LastReport())
+	stored := p.observed.Keylime.Record(p.name).Settings
+	changesPolicy := stored == nil || stored.Policy != p.host.Policy
+	for _, policy := range p.runtimePolicies() {
+		isNewPolicy := policy != "" && policy == p.host.Policy && changesPolicy
 		for _, k := range commands {
-			name := programOf(h.Settings[k])
-			if !strings.HasPrefix(name, "/") || packagedPath.MatchString(name) || !isNewPolicy && changes.Set[k] == "" {
+			name := programOf(p.host.Settings[k])
+			if !strings.HasPrefix(name, "/") || packagedPath.MatchString(name) {
 				continue
 			}
-			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf(
+			if !isNewPolicy && changes.Set[k] == "" {
+				continue
+			}
+			p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf(
 				"%s runs %s, which fails attestation unless the runtime policy lists it. If you have not done so, write the sha256sum of a trusted copy to FILE, and first run on the tenant's host: %s",
 				k, name, termsafe.Command("omen", "runtime-policy", "add", cmp.Or(policy, "POLICY"), "FILE")))
 		}

@@ -28,7 +28,7 @@ func TestKeylimeSettingsRemoval(t *testing.T) {
 		"a pull agent replaces it":         {file: pullHost, reported: pushAgentReport, want: []string{"no-keylime-push-agent"}},
 	} {
 		c := &comparison{options: Options{Prune: tc.prune}, diff: new(Diff)}
-		if got := c.negatedArgs(new(HostDiff), mustParse(t, keylimeServerFile+tc.file).Find("a"), &tc.reported); !slices.Equal(got, tc.want) {
+		if got := c.argsToNegate(mustParse(t, keylimeServerFile+tc.file).Find("a"), &tc.reported, grantPlan{}); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}

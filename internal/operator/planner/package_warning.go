@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -60,12 +59,12 @@ func (diff *Diff) PackageWarnings(files []string) (warnings []PackageWarning) {
 
 // runtimePolicies returns the names of the runtime policies that apply to a host before or after
 // the plan. An empty name stands for a policy whose name is unknown.
-func (c *comparison) runtimePolicies(d *HostDiff, h *fleet.Host) []string {
-	if !h.Runs("agent") && !h.PushAgent {
+func (p *hostPlanner) runtimePolicies() []string {
+	if !p.host.Runs("agent") && !p.host.PushAgent {
 		return nil
 	}
-	stored := c.observed.Keylime.Record(cmp.Or(d.PreviousName, h.Name))
-	names := lists.Union([]string{h.Policy}, stored.Status.Policy)
+	stored := p.observed.Keylime.Record(p.name)
+	names := lists.Union([]string{p.host.Policy}, stored.Status.Policy)
 	if stored.Settings != nil {
 		names = lists.Union(names, stored.Settings.Policy)
 	}
@@ -74,7 +73,7 @@ func (c *comparison) runtimePolicies(d *HostDiff, h *fleet.Host) []string {
 	}
 	names = lists.Subtract(names, "")
 	hasPolicy := func(a keylimestate.Agent) bool { return a.HasRuntimePolicy }
-	if len(names) == 0 && slices.ContainsFunc(c.candidateAgents(h, stored), hasPolicy) {
+	if len(names) == 0 && slices.ContainsFunc(p.candidateAgents(p.host, stored), hasPolicy) {
 		return []string{""}
 	}
 	return names

@@ -4,7 +4,6 @@ package planner
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -12,19 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
-	"funlab.casa/omen/internal/shared/program"
-	"funlab.casa/omen/internal/util/termsafe"
 )
-
-// controllerRule returns the policy rule that allows h to report Keylime's state to OpenBao, or ""
-// if h is not the controller. If the fleet has several verifiers, no host can see all agents, so no
-// host gets the rule.
-func (c *comparison) controllerRule(h *fleet.Host) string {
-	if !h.Runs("tenant") || h != c.fleet.Controller() || len(c.fleet.HostsRunning("verifier")) > 1 {
-		return ""
-	}
-	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
-}
 
 // checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings. It
 // also rejects a new "attest" key if the verifier is known to be too old.
@@ -46,129 +33,96 @@ func (c *comparison) checkKeylimeSupport() {
 	}
 }
 
-// planAttestation compares a host's "attest" key with its Keylime settings in OpenBao, and adds the
-// necessary changes to d.
-func (c *comparison) planAttestation(d *HostDiff, h *fleet.Host, record openbao.Host) {
-	name := cmp.Or(d.PreviousName, h.Name)
-	keylimeRecord := c.observed.Keylime.Record(name)
-	path := keylimestate.SettingsPath(c.observed.AuthPath, h.Name)
-	c.warnAboutMTLS(h, record, keylimeRecord)
-	c.warnAboutOpenViolations(d, h)
+// planKeylime plans the host's Keylime records. A server is exempt from quarantine before it is attested,
+// and the auth method accepts a requirement only for a host with settings.
+func (p *hostPlanner) planKeylime(v visit, grants grantPlan) {
+	stored := p.observed.Keylime.Record(p.name)
+	p.warnAboutMTLS(p.host, p.record, stored)
+	p.warnAboutOpenViolations(grants)
+	p.planServerMark(v, stored)
+	p.planAttestation(v, stored)
+	p.planEndOfPolling()
+	p.planRequirement(v)
+}
+
+// getsRecord reports whether OpenBao has a record of the host in the phase Attest.
+func (p *hostPlanner) getsRecord(v visit) bool { return !p.isNew || p.host.TPM != "" || v.connects }
+
+// planAttestation compares a host's "attest" key with its Keylime settings in OpenBao.
+func (p *hostPlanner) planAttestation(v visit, stored keylimestate.Record) {
+	h := p.host
 	switch {
-	case h.Attest == fleet.On && h.PushAgent && h.Policy == "" && !keylimeRecord.Status.Added && keylimeRecord.Settings == nil:
-		// A push agent needs a runtime policy. The file may omit it only for an agent that was
-		// added to the verifier manually, which may already have one.
-		c.Add(h.LineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s needs a policy, because a verifier in push mode requests no quote from a Keylime agent without one", h.Name)
-	case h.Attest == fleet.On && d.New && h.TPM == "" && d.SSH == "":
-		c.warnf(`%s cannot be added to Keylime yet. Run "omen apply" again after it has joined`, h.Name)
+	case h.Attest == fleet.On && lacksPushPolicy(h, stored):
+		p.Add(h.LineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s needs a policy, because a verifier in push mode requests no quote from a Keylime agent without one", h.Name)
+	case h.Attest == fleet.On && !p.getsRecord(v):
+		p.warnf(`%s cannot be added to Keylime yet. Run "omen apply" again after it has joined`, h.Name)
 	case h.Attest == fleet.On:
-		c.planKeylimeSettings(d, h, keylimeRecord, path)
-		c.recordAttestationDrift(d, h, record, name)
-	case keylimeRecord.Settings == nil:
-	case h.Attest == fleet.Off || c.options.Prune:
-		d.addDetail("stop managing the Keylime agent (it stays in the verifier)")
-		d.AttestChanges = []openbao.Change{openbao.Delete(path)}
-	default:
-		c.warnf(`Omen still manages the Keylime agent of %s. To stop that, set attest = false or run "omen apply --prune"`, h.Name)
-	}
-	if c.observed.Keylime.Format >= keylimestate.CurrentFormat {
-		c.planServerMark(d, h, keylimeRecord)
-		c.planEndOfPolling(d, h)
-	}
-}
-
-// warnAboutOpenViolations names the hosts that h would quarantine as soon as it is allowed to.
-func (c *comparison) warnAboutOpenViolations(d *HostDiff, h *fleet.Host) {
-	if h.Quarantine != fleet.On || slices.ContainsFunc(d.oldGrants, func(e program.Extra) bool { return e.Kind != program.SecretPrefix }) {
-		return
-	}
-	for _, other := range c.observed.Keylime.Hosts {
-		if other.OpenViolation() != nil && other.Active && !other.Server && other.Name != h.Name {
-			c.warnf("%s will be quarantined for a violation that has not been cleared. For details, run: %s", other.Name, termsafe.Command("omen", "host", other.Name))
+		if step := p.planKeylimeSettings(stored); !step.HasWork() {
+			p.recordAttestationDrift(stored)
 		}
-	}
-}
-
-// planServerMark exempts the hosts of the verifier and the registrar from automatic quarantine.
-func (c *comparison) planServerMark(d *HostDiff, h *fleet.Host, stored keylimestate.Record) {
-	isServer := h.Runs("verifier") || h.Runs("registrar")
-	isAtRisk := (h.Runs("agent") || h.PushAgent) && slices.ContainsFunc(c.fleet.Hosts, c.mayQuarantineOthers)
-	hasRecord := !d.New || h.TPM != "" || d.SSH != ""
-	switch {
-	case isServer && !stored.Server && isAtRisk && hasRecord:
-		d.addDetail("exempt from automatic quarantine, because it runs a Keylime server")
-	case !isServer && stored.Server:
-		d.addDetail("end the exemption from automatic quarantine")
+	case stored.Settings == nil:
+	case h.Attest == fleet.Off, p.options.Prune:
+		p.addAnnouncedStep(Attest, "stop managing the Keylime agent (it stays in the verifier)", openbao.Delete(keylimestate.SettingsPath(p.observed.AuthPath, h.Name)))
 	default:
-		return
+		p.warnf(`Omen still manages the Keylime agent of %s. To stop that, set attest = false or run "omen apply --prune"`, h.Name)
 	}
-	mark := openbao.Write(keylimestate.ServerPath(c.observed.AuthPath, h.Name), openbao.Fields{"server": isServer})
-	d.AttestChanges = slices.Insert(d.AttestChanges, 0, mark)
 }
 
-func (c *comparison) mayQuarantineOthers(h *fleet.Host) bool {
-	reported := c.observed.Hosts[h.Name].LastReport()
-	return h.Quarantine == fleet.On || h.Quarantine == fleet.Unset && reported != nil && reported.Quarantines
-}
-
-// stopsPolling reports whether h has been reporting on Keylime, and loses that permission because
-// the fleet now has several verifiers.
-func (c *comparison) stopsPolling(h *fleet.Host) bool {
-	poll := c.observed.Keylime.Poll
-	return poll != nil && poll.By == h.Name && len(c.fleet.HostsRunning("verifier")) > 1
-}
-
-// planEndOfPolling deletes the record of the last poll, which would otherwise look like an outage.
-func (c *comparison) planEndOfPolling(d *HostDiff, h *fleet.Host) {
-	if c.stopsPolling(h) {
-		d.addDetail("stop reporting Keylime's attestation states, because the fleet has several verifiers")
-		d.AttestChanges = append(d.AttestChanges, openbao.Delete(keylimestate.Path(c.observed.AuthPath)))
+// lacksPushPolicy reports whether a push agent would have no runtime policy. An agent that was added to the
+// verifier manually may already have one.
+func lacksPushPolicy(h *fleet.Host, stored keylimestate.Record) bool {
+	if stored.Status.Added || stored.Settings != nil {
+		return false
 	}
+	return h.PushAgent && h.Policy == ""
 }
 
 // planKeylimeSettings plans to write the host's Keylime settings if they differ from the file. It
 // also does so if the operator named the host on the command line and its agent has to be added to
 // the verifier again. Only a new policy or naming the host clears a failed attestation.
-func (c *comparison) planKeylimeSettings(d *HostDiff, h *fleet.Host, stored keylimestate.Record, path string) {
-	desired := keylimestate.Settings{Policy: h.Policy}
-	if !h.PushAgent {
-		desired.Address = h.KeylimeAddress("agent")
+func (p *hostPlanner) planKeylimeSettings(stored keylimestate.Record) *Step {
+	step := p.addStep(Attest, "store the Keylime settings"+keylimestatus.PolicySuffix(p.host.Policy))
+	desired := keylimestate.Settings{Policy: p.host.Policy}
+	if !p.host.PushAgent {
+		desired.Address = p.host.KeylimeAddress("agent")
 	}
 	previous := stored.Settings
 	status := stored.Status
-	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
+	hasFailed := status.State == keylimestate.Failing || stored.ProvenViolation() != nil
+	isResetRequested := p.isNamed && needsReset(stored)
 	switch {
 	case previous == nil:
-		d.addDetail("attest with Keylime%s", keylimestatus.PolicySuffix(h.Policy))
-		if slices.ContainsFunc(c.candidateAgents(h, stored), func(a keylimestate.Agent) bool { return a.Added }) {
-			d.addDetail("keep the policies that the Keylime agent was added with")
+		step.announce(aboutRecords, "attest with Keylime%s", keylimestatus.PolicySuffix(p.host.Policy))
+		if slices.ContainsFunc(p.candidateAgents(p.host, stored), func(a keylimestate.Agent) bool { return a.Added }) {
+			step.announce(aboutRecords, "keep the policies that the Keylime agent was added with")
 		}
 	case previous.Policy != desired.Policy:
 		// The new policy may have to wait for another host. With an earlier plugin, an
 		// unneeded reset would excuse any violation in the meantime.
-		desired.Reset = stored.ProvenViolation() != nil || status.State == keylimestate.Failing || status.State == keylimestate.Pending || isNamed && needsReset(stored)
+		desired.Reset = hasFailed || status.State == keylimestate.Pending || isResetRequested
 		desired.ReplacePolicy = true
-		d.addDetail("attest with Keylime%s from now on", keylimestatus.PolicySuffix(h.Policy))
-	case isNamed && needsReset(stored):
+		step.announce(aboutRecords, "attest with Keylime%s from now on", keylimestatus.PolicySuffix(p.host.Policy))
+	case isResetRequested:
 		desired.Reset = true
 		desired.ReplacePolicy = true
-		d.addDetail("add the Keylime agent to the verifier again%s", keylimestatus.PolicySuffix(h.Policy))
+		step.announce(aboutRecords, "add the Keylime agent to the verifier again%s", keylimestatus.PolicySuffix(p.host.Policy))
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
 		desired.Reset = previous.Reset
-		d.addDetail("change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
+		step.announce(aboutRecords, "change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
 	case hasRepairableDrift(stored):
 		desired.ReplacePolicy = stored.Binding.ManualPolicies.Runtime == ""
-		d.addDetail("restore the Keylime agent's settings in the verifier%s", keylimestatus.PolicySuffix(h.Policy))
+		step.announce(aboutRecords, "restore the Keylime agent's settings in the verifier%s", keylimestatus.PolicySuffix(p.host.Policy))
 	default:
-		return
+		return step
 	}
-	if desired.Reset && (status.State == keylimestate.Failing || stored.ProvenViolation() != nil) {
-		d.addDetail("clear the failed attestation")
+	if desired.Reset && hasFailed {
+		step.announce(aboutRecords, "clear the failed attestation")
 	}
-	d.AttestChanges = []openbao.Change{openbao.Write(path, openbao.Fields{
+	step.Requests = []openbao.Change{openbao.Write(keylimestate.SettingsPath(p.observed.AuthPath, p.host.Name), openbao.Fields{
 		"policy": desired.Policy, "address": desired.Address, "reset": desired.Reset, "replace_policy": desired.ReplacePolicy,
 	})}
+	return step
 }
 
 // needsReset reports whether the host's attestation is stuck until the operator explicitly resets
@@ -179,27 +133,35 @@ func needsReset(stored keylimestate.Record) bool {
 		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
 		keylimestate.Pending, keylimestate.Unknown,
 	}
-	return slices.Contains(stuckStates, status.State) || status.Cause == keylimestate.CauseNewAK || keylimestatus.StillUsesManualPolicy(stored) ||
-		status.Push && status.IMA == keylimestate.IMANoPrograms || stored.ProvenViolation() != nil
+	switch {
+	case slices.Contains(stuckStates, status.State):
+		return true
+	case status.Cause == keylimestate.CauseNewAK:
+		return true
+	case keylimestatus.StillUsesManualPolicy(stored):
+		return true
+	case status.Push && status.IMA == keylimestate.IMANoPrograms:
+		return true
+	}
+	return stored.ProvenViolation() != nil
 }
 
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current
 // settings, and records a drift otherwise.
-func (c *comparison) recordAttestationDrift(d *HostDiff, h *fleet.Host, record openbao.Host, name string) {
-	if !record.HasLoggedIn() || record.IsBlocked() {
+func (p *hostPlanner) recordAttestationDrift(stored keylimestate.Record) {
+	if !p.record.HasLoggedIn() || p.record.IsBlocked() {
 		return // collectDrift has already recorded a drift for this host
 	}
-	a := c.observed.Keylime.ForHost(name, true)
-	c.observed.Keylime.MarkIfWaiting(a, c.observed.Time.Sub(record.Enrolled))
-	upToDate := len(d.AttestChanges) == 0 && !c.observed.Keylime.Record(name).NeedsAdd()
-	if a.State == keylimestate.Attested && upToDate && !a.Severe && !a.Restricted {
-		c.diff.Attested = append(c.diff.Attested, AttestedHost{Host: h.Name, Attestation: a})
+	a := p.observed.Keylime.ForHost(p.name, true)
+	p.observed.Keylime.MarkIfWaiting(a, p.observed.Time.Sub(p.record.Enrolled))
+	switch {
+	case a.State != keylimestate.Attested:
+	case stored.NeedsAdd(), a.Severe, a.Restricted:
+	default:
+		p.diff.Attested = append(p.diff.Attested, AttestedHost{Host: p.host.Name, Attestation: a})
 		return
 	}
-	if len(d.AttestChanges) > 0 {
-		return // the plan already describes the change for this host
-	}
-	drift := &Drift{Host: h.Name, Problem: "Keylime is not attesting the host: " + a.Detail, Hint: strings.TrimSpace(a.Hint + "\n" + a.Command)}
+	drift := &Drift{Host: p.host.Name, Problem: "Keylime is not attesting the host: " + a.Detail, Hint: strings.TrimSpace(a.Hint + "\n" + a.Command)}
 	switch {
 	case a.Waiting:
 		drift.Problem = "waiting: " + a.Detail
@@ -209,7 +171,7 @@ func (c *comparison) recordAttestationDrift(d *HostDiff, h *fleet.Host, record o
 	case a.State == keylimestate.Attested:
 		drift.Problem = cmp.Or(a.Detail, "the host is still restricted")
 	}
-	c.diff.Drifts = append(c.diff.Drifts, drift)
+	p.diff.Drifts = append(p.diff.Drifts, drift)
 }
 
 // AttestedHost is a host that Keylime attests with the settings in the fleet file.
@@ -223,7 +185,7 @@ type AttestedHost struct {
 // off.
 func (c *comparison) warnAboutMTLS(h *fleet.Host, record openbao.Host, stored keylimestate.Record) {
 	installed, _ := record.LastReport().Find("agent")
-	hasCertificate := installed.Serial != "" || record.HasLoggedIn() && record.Report == nil
+	hasCertificate := installed.Serial != "" || (record.HasLoggedIn() && record.Report == nil)
 	if !h.Runs("agent") || hasCertificate {
 		return
 	}
@@ -236,7 +198,10 @@ func (c *comparison) warnAboutMTLS(h *fleet.Host, record openbao.Host, stored ke
 		return
 	}
 	for _, agent := range c.candidateAgents(h, stored) {
-		if agent.Added && agent.NoMTLS && (h.Attest != fleet.On || agent.Failing) {
+		if !agent.Added || !agent.NoMTLS {
+			continue
+		}
+		if h.Attest != fleet.On || agent.Failing {
 			c.warnf(warningFormat, h.Name, "the Keylime agent "+agent.UUID+" was added to the verifier with", keylimestatus.UpdateCommand(agent))
 		}
 	}
@@ -251,7 +216,8 @@ func (c *comparison) candidateAgents(h *fleet.Host, stored keylimestate.Record) 
 		return []keylimestate.Agent{stored.Status.Agent}
 	}
 	for _, unknown := range c.observed.Keylime.Unknown {
-		if unknown.TPMID == h.TPM && h.TPM != "" || unknown.Address == h.KeylimeAddress("agent") {
+		hasSameTPM := h.TPM != "" && unknown.TPMID == h.TPM
+		if hasSameTPM || unknown.Address == h.KeylimeAddress("agent") {
 			return []keylimestate.Agent{unknown.Agent}
 		}
 		if h.TPM == "" && !slices.ContainsFunc(c.fleet.Hosts, func(other *fleet.Host) bool { return other.Address == unknown.Address }) {
@@ -266,13 +232,19 @@ func (c *comparison) candidateAgents(h *fleet.Host, stored keylimestate.Record) 
 // never applies to a host that has failed, whose verdict only an explicit reset may clear.
 func hasRepairableDrift(stored keylimestate.Record) bool {
 	status := stored.Status
-	return (status.Drifted || status.State == keylimestate.Deleted) && !status.Failing && !stored.NeedsAdd()
+	if status.Failing || stored.NeedsAdd() {
+		return false
+	}
+	return status.Drifted || status.State == keylimestate.Deleted
 }
 
 // renewalsToRegister returns the certificate of a pull agent whose registration was deleted.
 // Renewing it restarts the agent, which then registers again.
-func (c *comparison) renewalsToRegister(h *fleet.Host) []string {
-	if h.Attest == fleet.On && h.Runs("agent") && c.observed.Keylime.Poll.IsCurrent() && c.observed.Keylime.Record(h.Name).Status.Unregistered {
+func (p *hostPlanner) renewalsToRegister() []string {
+	if p.host.Attest != fleet.On || !p.host.Runs("agent") {
+		return nil
+	}
+	if p.observed.Keylime.Poll.IsCurrent() && p.observed.Keylime.Record(p.host.Name).Status.Unregistered {
 		return []string{"agent"}
 	}
 	return nil

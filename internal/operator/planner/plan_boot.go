@@ -3,7 +3,6 @@
 package planner
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -142,57 +141,70 @@ func (p *BootPlan) removeOtherPolicies(mode fleet.BootMode, record openbao.Host)
 }
 
 // newBootPlan plans the boot policy for the record as it will be after a replacement of the TPM.
-func (c *comparison) newBootPlan(d *HostDiff, h *fleet.Host, record openbao.Host) *BootPlan {
-	lastBoot := c.observed.LastBoots[h.Name]
-	if d.New || hasNewTPM(h, record) {
+func (p *hostPlanner) newBootPlan() *BootPlan {
+	h, record := p.host, p.record
+	lastBoot := p.observed.LastBoots[h.Name]
+	name := p.name
+	if p.isNewMachine() {
 		lastBoot = nil
 		record.PCRDigests = nil
+		name = h.Name
 	}
-	if h.Boot == fleet.BootSigned && !d.New && record.HasBootSigners == nil {
-		c.Add(h.LineOf("boot"), `install the plugin's new package on every node, then run "omen init"`, `boot = "signed" needs a newer plugin`)
+	if h.Boot == fleet.BootSigned && !p.isNew && record.HasBootSigners == nil {
+		p.Add(h.LineOf("boot"), `install the plugin's new package on every node, then run "omen init"`, `boot = "signed" needs a newer plugin`)
 	}
-	p := PlanBoot(c.observed.hostPath(h.Name), h, record, lastBoot)
-	if h.Boot == fleet.BootEnforce && p.NeedsLogin && record.HasLoggedIn() && record.Boot == "" {
-		role := c.observed.Role
-		p.block("the role "+role+" has no boot check", fmt.Sprintf(`run "%s", wait for the host's next login, then run "omen apply" again`,
-			termsafe.Command("bao", "write", c.observed.AuthPath+"/role/"+role, "secure_boot=monitor")))
+	boot := PlanBoot(p.observed.hostPath(name), h, record, lastBoot)
+	isUnchecked := record.HasLoggedIn() && record.Boot == ""
+	if h.Boot == fleet.BootEnforce && boot.NeedsLogin && isUnchecked {
+		role := p.observed.Role
+		boot.block("the role "+role+" has no boot check", fmt.Sprintf(`run "%s", wait for the host's next login, then run "omen apply" again`,
+			termsafe.Command("bao", "write", p.observed.AuthPath+"/role/"+role, "secure_boot=monitor")))
 	}
-	return p
+	return boot
 }
 
-// addBootPlan adds p to the host's changes, and reports a policy that will not be in effect.
-func (c *comparison) addBootPlan(d *HostDiff, h *fleet.Host, record openbao.Host, p *BootPlan) {
+// isNewMachine reports whether the plan creates the host's record, or replaces its TPM.
+func (p *hostPlanner) isNewMachine() bool { return p.isNew || hasNewTPM(p.host, p.record) }
+
+// planBoot adds the steps for the boot policy, and reports a policy that will not be in effect.
+func (p *hostPlanner) planBoot(v visit, boot *BootPlan) {
+	h := p.host
+	p.planBootRequests(boot)
 	switch {
-	case !d.New && !hasNewTPM(h, record):
-		for _, change := range p.Changes { // they precede a change of the host's name
-			change.Path = c.observed.hostPath(cmp.Or(d.PreviousName, h.Name)) + strings.TrimPrefix(change.Path, p.hostPath)
-			d.withdraw(change)
-		}
-		if len(p.Changes) > 0 && p.Obstacle == "" {
-			d.Withdrawn = append(d.Withdrawn, "the boot policy from the file")
-		}
-		d.Details = append(d.Details, p.Details...)
-	case h.TPM != "": // they follow the change that creates the record, or that replaces its TPM
-		d.Changes = append(d.Changes, p.Changes...)
-		d.Details = append(d.Details, p.Details...)
-	}
-	d.ActivatesBoot = p.NeedsLogin && (d.RunsJoin || d.SSH != "" && h.Boot == fleet.BootSigned)
-	switch {
-	case p.Obstacle == "":
-	case d.ActivatesBoot && h.Boot == fleet.BootSigned:
-		d.addDetail("log in now, and refuse later logins if a signer or a kernel option changes")
-	case d.ActivatesBoot || d.New:
-	case !record.HasLoggedIn():
-		c.diff.UnenforcedBoots = append(c.diff.UnenforcedBoots, h.Name)
-		c.warnf(`the boot state of %s is not enforced yet. Run "omen apply" again after its first login`, h.Name)
+	case boot.Obstacle == "":
+	case boot.NeedsLogin && v.connects && h.Boot == fleet.BootSigned:
+		step := p.addAction(Deliver, "enforce the boot policy", ActivateBoot)
+		step.announce(aboutRecords, "log in now, and refuse later logins if a signer or a kernel option changes")
+	case boot.NeedsLogin && v.joins:
+		p.addAction(Deliver, "enforce the boot policy", ActivateBoot)
+	case p.isNew:
+	case !p.record.HasLoggedIn():
+		p.diff.UnenforcedBoots = append(p.diff.UnenforcedBoots, h.Name)
+		p.warnf(`the boot state of %s is not enforced yet. Run "omen apply" again after its first login`, h.Name)
 	default:
-		problem := fmt.Sprintf("boot = %q is not enforced: %s", h.Boot, p.Obstacle)
-		c.diff.Drifts = append(c.diff.Drifts, &Drift{Host: h.Name, Problem: problem, Hint: p.Hint, Differs: true})
+		problem := fmt.Sprintf("boot = %q is not enforced: %s", h.Boot, boot.Obstacle)
+		p.diff.Drifts = append(p.diff.Drifts, &Drift{Host: h.Name, Problem: problem, Hint: boot.Hint, Differs: true})
 	}
-	if len(record.BootExemptions) > 0 {
-		c.diff.Drifts = append(c.diff.Drifts, &Drift{
-			Host: h.Name, Problem: "the host fails " + strings.Join(record.BootExemptions, ", ") + ", but is exempt from refusal", Hint: `for details, run "omen status"`,
+	if len(p.record.BootExemptions) > 0 {
+		p.diff.Drifts = append(p.diff.Drifts, &Drift{
+			Host: h.Name, Problem: "the host fails " + strings.Join(p.record.BootExemptions, ", ") + ", but is exempt from refusal", Hint: `for details, run "omen status"`,
 		})
+	}
+}
+
+func (p *hostPlanner) planBootRequests(boot *BootPlan) {
+	if p.isNew && p.host.TPM == "" {
+		return // ActivateBoot sends them, once the join has created the record
+	}
+	step := p.addStep(Withdraw, "store the boot settings", boot.Changes...)
+	for _, detail := range boot.Details {
+		step.announce(aboutRecords, "%s", detail)
+	}
+	switch {
+	case p.isNewMachine(): // the settings are for the new TPM only
+		step.Phase = Grant
+	case boot.Obstacle == "":
+		step.Effects = []string{"the boot policy from the file"}
 	}
 }
 
@@ -201,7 +213,10 @@ func (c *comparison) warnAboutUnpinnedKernels() {
 	var hosts []string
 	for _, h := range c.fleet.Hosts {
 		b := c.observed.LastBoots[h.Name]
-		if h.Boot == fleet.BootEnforce && b != nil && b.Accepted && b.State.Unmeasured() == "" && (b.State.KernelUnmeasured || !b.State.Log) {
+		switch {
+		case h.Boot != fleet.BootEnforce:
+		case b == nil, !b.Accepted, b.State.Unmeasured() != "": // this boot is not pinned
+		case b.State.KernelUnmeasured, !b.State.Log:
 			hosts = append(hosts, h.Name)
 		}
 	}

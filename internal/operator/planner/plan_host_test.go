@@ -72,8 +72,14 @@ func describeEffects(diff *Diff, err error) string {
 		lines = append(lines, change.String())
 	}
 	for _, d := range diff.SSHHosts() {
+		var removals []string
+		for _, flag := range d.JoinFlags {
+			if name, found := strings.CutPrefix(flag, "--remove="); found {
+				removals = append(removals, name)
+			}
+		}
 		lines = append(lines, fmt.Sprintf("ssh %s join=%t renew=%v remove=%v negate=%v upgrade=%t boot=%t required=%t",
-			d.Host, d.RunsJoin, d.Renewals, d.Removals, d.NegatedArgs, d.Upgrade != nil, d.ActivatesBoot, d.SSHRequired))
+			d.Host, d.RunsJoin(), d.Renewals, removals, d.NegatedArgs, d.Upgrade != nil, d.Steps.Has(ActivateBoot), d.SSHRequired))
 	}
 	return cmp.Or(strings.Join(lines, "\n"), noEffect)
 }

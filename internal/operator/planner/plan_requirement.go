@@ -3,7 +3,6 @@
 package planner
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,64 +25,66 @@ func UnattestedPolicy(f openbao.Fleet, accessor string) string {
 		pkiRoleRules(f.PKI.Path+"/roles/"+host+"."+keylimeAgentName) + formatRule(report.Path(f.AuthPath, host), "update")
 }
 
-// planRequirement compares a host's require_attestation with its requirement in OpenBao. It must run
-// after planAttestation, because the auth method accepts a requirement only for a host with settings.
-func (c *comparison) planRequirement(d *HostDiff, h *fleet.Host, record openbao.Host) {
-	name := cmp.Or(d.PreviousName, h.Name)
-	stored := c.observed.Keylime.Requirement(name)
+// planRequirement compares a host's require_attestation with its requirement in OpenBao.
+func (p *hostPlanner) planRequirement(v visit) {
+	h := p.host
+	stored := p.observed.Keylime.Requirement(p.name)
 	exemption := h.ExemptionFromRequirement()
 	if h.RequireAttestation == fleet.On && exemption != "" {
-		c.warnf("%s is exempt from require_attestation, because %s", h.Name, exemption)
+		p.warnf("%s is exempt from require_attestation, because %s", h.Name, exemption)
 	}
 	switch {
 	case h.RequireAttestation == fleet.On && exemption == "":
-		c.checkRequirement(h, record.LastReport())
-		c.planNewRequirement(d, h, stored)
+		p.checkRequirement(h, p.record.LastReport())
+		p.planNewRequirement(v, stored)
 	case stored == nil:
-	case h.RequireAttestation == fleet.Off || h.Attest == fleet.Off || exemption != "" || c.options.Prune:
-		d.addDetail("stop requiring attestation")
-		if stored.Restricted {
-			d.addDetail("lift the restriction, although %s", keylimestate.DescribeUnattested(stored.Cause))
-		}
-		d.withdraw(openbao.Delete(keylimestate.RequirementPath(c.observed.AuthPath, name)), "attestation is no longer required")
+	case h.RequireAttestation == fleet.Off, h.Attest == fleet.Off:
+		p.planEndOfRequirement(stored)
+	case exemption != "", p.options.Prune:
+		p.planEndOfRequirement(stored)
 	default:
-		c.warnf(`%s still requires attestation. To stop that, set require_attestation = false or run "omen apply --prune"`, h.Name)
+		p.warnf(`%s still requires attestation. To stop that, set require_attestation = false or run "omen apply --prune"`, h.Name)
 	}
 }
 
-func (c *comparison) planNewRequirement(d *HostDiff, h *fleet.Host, stored *keylimestate.RequirementStatus) {
-	name := cmp.Or(d.PreviousName, h.Name)
-	hasSettings := c.observed.Keylime.Record(name).Settings != nil
-	if !hasSettings && len(d.AttestChanges) == 0 {
+func (p *hostPlanner) planEndOfRequirement(stored *keylimestate.RequirementStatus) {
+	step := p.addStep(Withdraw, "stop requiring attestation", openbao.Delete(keylimestate.RequirementPath(p.observed.AuthPath, p.name)))
+	step.Effects = []string{"attestation is no longer required"}
+	step.announce(aboutSanctions, "%s", step.Sentence)
+	if stored.Restricted {
+		step.announce(aboutSanctions, "lift the restriction, although %s", keylimestate.DescribeUnattested(stored.Cause))
+	}
+}
+
+func (p *hostPlanner) planNewRequirement(v visit, stored *keylimestate.RequirementStatus) {
+	h := p.host
+	if !p.getsRecord(v) {
 		return // planAttestation has warned that the host must join first
 	}
-	wanted := keylimestate.Requirement{Limit: int64(h.AttestationLimit.Seconds()), Role: c.observed.Role}
-	var changes []openbao.Change
-	if text := UnattestedPolicy(c.observed.Fleet, c.observed.Accessor); strings.TrimSpace(text) != strings.TrimSpace(c.observed.UnattestedPolicy) {
-		changes = append(changes, openbao.Write(openbao.PolicyPath(keylimestate.UnattestedPolicy), openbao.Fields{"policy": text}))
+	wanted := keylimestate.Requirement{Limit: int64(h.AttestationLimit.Seconds()), Role: p.observed.Role}
+	step := p.addStep(Attest, "require attestation")
+	// A host must not be able to avoid the requirement by failing over SSH.
+	if p.observed.Keylime.Record(p.name).Settings != nil && slices.Contains(p.record.Roles, wanted.Role) {
+		step.Phase = Withdraw
+		step.Effects = []string{"attestation is required"}
+	}
+	if text := UnattestedPolicy(p.observed.Fleet, p.observed.Accessor); strings.TrimSpace(text) != strings.TrimSpace(p.observed.UnattestedPolicy) {
+		step.Requests = append(step.Requests, openbao.Write(openbao.PolicyPath(keylimestate.UnattestedPolicy), openbao.Fields{"policy": text}))
 		if stored != nil {
-			d.addDetail("correct the policy %s", keylimestate.UnattestedPolicy)
+			step.announce(aboutSanctions, "correct the policy %s", keylimestate.UnattestedPolicy)
 		}
 	}
 	if stored == nil || stored.Requirement != wanted {
-		d.addDetail("restrict the host after %s without attestation", fleet.FormatLifetime(h.AttestationLimit))
-		c.warnIfUnattested(h, name, stored)
+		step.announce(aboutSanctions, "restrict the host after %s without attestation", fleet.FormatLifetime(h.AttestationLimit))
+		p.warnIfUnattested(h, p.name, stored)
 		if h.AttestationLimit < fleet.DefaultAttestationLimit {
-			c.warnf("a power cut could restrict %s, because Keylime may need more than an hour to attest it again", h.Name)
+			p.warnf("a power cut could restrict %s, because Keylime may need more than an hour to attest it again", h.Name)
 		}
-	} else if len(changes) == 0 {
+	} else if !step.HasWork() {
 		return
 	}
-	write := func(host string) openbao.Change {
-		return openbao.Write(keylimestate.RequirementPath(c.observed.AuthPath, host), openbao.Fields{"limit": wanted.Limit, "role": wanted.Role})
-	}
-	if !hasSettings || !slices.Contains(c.observed.Hosts[name].Roles, wanted.Role) {
-		d.AttestChanges = slices.Concat(d.AttestChanges, changes, []openbao.Change{write(h.Name)})
-		return
-	}
-	// A host must not be able to avoid the requirement by failing over SSH.
-	d.Withdrawals = append(d.Withdrawals, changes...)
-	d.withdraw(write(name), "attestation is required")
+	path := keylimestate.RequirementPath(p.observed.AuthPath, p.nameDuring(step.Phase))
+	step.Requests = append(step.Requests, openbao.Write(path, openbao.Fields{"limit": wanted.Limit, "role": wanted.Role}))
 }
 
 // warnIfUnattested reports the effect of a new limit on a host that is unattested at the moment.

@@ -66,8 +66,8 @@ func planForA(t *testing.T, lines string, changes ...func(*planInput)) (*HostDif
 func TestRequirementDoesNotDependOnHost(t *testing.T) {
 	for _, value := range []string{`"3h"`, "false"} {
 		d, _ := planForA(t, attestedLines+"require_attestation = "+value+"\n"+serverHostLines, withRequirement)
-		if len(d.Withdrawals) != 1 || d.Withdrawals[0].Path != requirementPath {
-			t.Errorf("%s: got %v", value, d.Withdrawals)
+		if early := requestsIn(d, Withdraw); len(early) != 1 || early[0].Path != requirementPath {
+			t.Errorf("%s: got %v", value, early)
 		}
 	}
 }

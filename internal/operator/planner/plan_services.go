@@ -5,14 +5,12 @@ package planner
 import (
 	"cmp"
 	"crypto/x509"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
@@ -21,70 +19,69 @@ import (
 )
 
 // describeServices lists the services that the plan's join or renewals reload, restart or start.
-func (c *comparison) describeServices(d *HostDiff, h *fleet.Host, record openbao.Host) {
-	r := record.LastReport()
-	if !d.RunsJoin && len(d.Renewals) == 0 {
+func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
+	r := p.record.LastReport()
+	if !v.joins && len(v.renewals) == 0 {
 		return
 	}
-	if record.HasLoggedIn() && (r == nil || r.Settings == nil) {
-		d.addServiceEffect("cannot tell which settings change or which services restart: that needs a report from a current omen-agent and plugin")
+	if p.record.HasLoggedIn() && (r == nil || r.Settings == nil) {
+		step.announce(aboutServices, "cannot tell which settings change or which services restart: that needs a report from a current omen-agent and plugin")
 		return
 	}
-	if d.firstJoin && r != nil {
-		d.addServiceEffect("the last apply failed or was interrupted. If the host did not undo its changes, their services are reloaded or restarted too")
+	if p.firstJoin && r != nil {
+		step.announce(aboutServices, "the last apply failed or was interrupted. If the host did not undo its changes, their services are reloaded or restarted too")
 	}
 	var profiles []string
-	for _, cert := range h.Certificates() {
+	for _, cert := range p.host.Certificates() {
 		profiles = append(profiles, cert.Profile)
 	}
-	resolved, err := fleet.ResolveSettings(h.Settings, profiles)
+	resolved, err := fleet.ResolveSettings(p.host.Settings, profiles)
 	if err != nil {
-		c.Add(h.LineOf(""), "", "%v", err)
+		p.Add(p.host.LineOf(""), "", "%v", err)
 		return
 	}
-	diff, _ := c.settingsDiff(h, r)
-	renewsAll := diff.Changes("seal", "") || c.documentChangesCertificates(r)
-	renewsKeylime := renewsAll || c.changesKeylimeSet(d, h, r, diff)
-	for i, cert := range h.Certificates() {
+	diff, _ := p.settingsDiff(p.host, r)
+	renewsAll := diff.Changes("seal", "") || p.documentChangesCertificates(r)
+	renewsKeylime := renewsAll || p.changesKeylimeSet(v, r, diff)
+	for i, cert := range p.host.Certificates() {
 		reported, _ := r.Find(cert.Name)
-		isChanged := diff.Changes(settings.Certificate, cert.Profile) || diff.Changes(settings.Profile, cert.Profile) || slices.Contains(d.Renewals, cert.Name)
-		action := describeReload(&resolved.Certificates[i], h.Settings)
-		isUnknownProfile := !cert.Keylime && !program.IsBuiltIn(cert.Profile) && !h.HasProfile(cert.Profile)
-		if isUnknownProfile || hasOwnService(cert.Profile, r, append(h.Settings.Keys(), diff.Remove...)) {
+		isChanged := diff.Changes(settings.Certificate, cert.Profile) || diff.Changes(settings.Profile, cert.Profile) || slices.Contains(v.renewals, cert.Name)
+		action := describeReload(&resolved.Certificates[i], p.host.Settings)
+		isUnknownProfile := !cert.Keylime && !program.IsBuiltIn(cert.Profile) && !p.host.HasProfile(cert.Profile)
+		if isUnknownProfile || hasOwnService(cert.Profile, r, append(p.host.Settings.Keys(), diff.Remove...)) {
 			action = "reload or restart its service, as the host's own settings say"
 		}
-		isRenewed := isChanged || renewsAll || cert.Keylime && renewsKeylime
-		gainsNames := slices.ContainsFunc(d.AddedNames, func(added CertificateNames) bool { return added.Certificate == cert.Name })
+		isRenewed := isChanged || renewsAll
+		if cert.Keylime && renewsKeylime {
+			isRenewed = true
+		}
+		gainsNames := slices.ContainsFunc(roles.added, func(added CertificateNames) bool { return added.Certificate == cert.Name })
 		switch {
 		case reported.Serial == "" && action != "":
-			d.addServiceEffect("%s: %s, or start it if it is stopped", cert.Name, action)
+			step.announce(aboutServices, "%s: %s, or start it if it is stopped", cert.Name, action)
 		case reported.Serial == "":
 		case !isRenewed && gainsNames && action != "": // a prune has taken its role, and kept its files
-			d.addServiceEffect("%s: renew, and %s, if the certificate has missed a change", cert.Name, action)
+			step.announce(aboutServices, "%s: renew, and %s, if the certificate has missed a change", cert.Name, action)
 		case !isRenewed:
 		case action == "":
-			d.addServiceEffect("%s: renew", cert.Name)
+			step.announce(aboutServices, "%s: renew", cert.Name)
 		default:
-			d.addServiceEffect("%s: renew, and %s", cert.Name, action)
+			step.announce(aboutServices, "%s: renew, and %s", cert.Name, action)
 		}
 	}
-	if h.PushAgent && renewsKeylime {
-		d.addServiceEffect("restart Keylime's push agent, or start it if it is stopped")
+	if p.host.PushAgent && renewsKeylime {
+		step.announce(aboutServices, "restart Keylime's push agent, or start it if it is stopped")
 	}
 	if renewsAll && r != nil && len(r.Certificates) > len(profiles) {
-		d.addServiceEffect("renew the host's other certificates too, and reload or restart their services")
+		step.announce(aboutServices, "renew the host's other certificates too, and reload or restart their services")
 	}
-	d.describeSecretServices(resolved.Secrets, diff)
+	describeSecretServices(step, resolved.Secrets, diff)
 }
 
-func (d *HostDiff) addServiceEffect(format string, args ...any) {
-	d.ServiceEffects = append(d.ServiceEffects, fmt.Sprintf(format, args...))
-}
-
-func (d *HostDiff) describeSecretServices(secrets []config.Secret, diff settings.Diff) {
+func describeSecretServices(step *Step, secrets []config.Secret, diff settings.Diff) {
 	for _, s := range secrets {
 		if diff.Changes(settings.Secret, s.Name) && s.Service.Action != config.ActionNone {
-			d.addServiceEffect("secret %s: %s %s if its files change", s.Name, s.Service.Action, cmp.Or(s.Service.Unit, "its service"))
+			step.announce(aboutServices, "secret %s: %s %s if its files change", s.Name, s.Service.Action, cmp.Or(s.Service.Unit, "its service"))
 		}
 	}
 }
@@ -149,21 +146,21 @@ func changesMount(r *report.Report, previous, current *joindoc.Mount) bool {
 }
 
 // changesKeylimeSet reports whether the host renews all of Keylime's certificates, which form one set.
-func (c *comparison) changesKeylimeSet(d *HostDiff, h *fleet.Host, r *report.Report, diff settings.Diff) bool {
+func (p *hostPlanner) changesKeylimeSet(v visit, r *report.Report, diff settings.Diff) bool {
 	if r == nil {
 		return true
 	}
-	if previous := c.observed.Documents[r.Document]; previous != nil && r.Document != c.observed.Digest && changesMount(r, previous.KeylimeClients, c.observed.KeylimeClients) {
+	if previous := p.observed.Documents[r.Document]; previous != nil && r.Document != p.observed.Digest && changesMount(r, previous.KeylimeClients, p.observed.KeylimeClients) {
 		return true
 	}
-	changedArgs := slices.Concat(program.FormatExtras(lists.Subtract(h.Extras(), reportedExtras(r)...)), d.NegatedArgs, d.Removals)
+	changedArgs := slices.Concat(program.FormatExtras(lists.Subtract(p.host.Extras(), reportedExtras(r)...)), v.negatedArgs, v.removals)
 	for _, arg := range changedArgs {
 		arg = strings.TrimPrefix(arg, program.NegationPrefix)
 		if cert, _ := program.CertificateByName(arg); cert.Keylime || arg == program.PushAgent || strings.HasPrefix(arg, program.KeylimeSettingPrefix) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(h.Certificates(), func(cert fleet.Certificate) bool {
+	return slices.ContainsFunc(p.host.Certificates(), func(cert fleet.Certificate) bool {
 		_, isConfigured := r.Find(cert.Name)
 		return cert.Keylime && (!isConfigured || diff.Changes(settings.Certificate, cert.Profile))
 	})

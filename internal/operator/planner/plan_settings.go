@@ -19,94 +19,131 @@ import (
 // SettingsFlag makes the join command read the host's settings from standard input.
 const SettingsFlag = "--settings=-"
 
-// planSettings sets the flags of the join command, and describes what they change. r may be nil.
-// A host without settings gets no flags, because its omen-agent may be too old for them.
-func (c *comparison) planSettings(d *HostDiff, h *fleet.Host, r *report.Report) {
-	if !d.RunsJoin {
-		if d.New && len(h.Settings) > 0 {
-			c.diff.Warnings = lists.Union(c.diff.Warnings, "some new hosts have settings: "+settingsHint)
+// mayHaveUnreportedChanges reports whether a join that was killed may have added settings and certificates.
+func (p *hostPlanner) mayHaveUnreportedChanges() bool {
+	r := p.record.LastReport()
+	return p.firstJoin && r != nil && r.Settings != nil
+}
+
+// unreportedRemovals returns the pruned profiles that the host may have without having reported them.
+func (p *hostPlanner) unreportedRemovals(roles *rolePlan) (profiles []string) {
+	if !p.options.Prune || !p.mayHaveUnreportedChanges() {
+		return nil
+	}
+	for _, lost := range roles.removed {
+		if _, isProfile := program.Find(lost.Certificate); isProfile && roles.names[lost.Certificate] == nil {
+			profiles = append(profiles, lost.Certificate)
+		}
+	}
+	return profiles
+}
+
+func hadSettings(r *report.Report) bool {
+	return r != nil && (r.SettingsDigest != "" || len(r.UnlistedSettings) > 0)
+}
+
+func (p *hostPlanner) sendsSettings() bool {
+	return len(p.host.Settings) > 0 || hadSettings(p.record.LastReport()) || p.mayHaveUnreportedChanges()
+}
+
+// joinFlags returns the flags of the join command. A host without settings and removals gets no flags,
+// because its omen-agent may be too old for them.
+func (p *hostPlanner) joinFlags(v visit) (flags []string) {
+	if !v.joins {
+		return nil
+	}
+	for _, name := range v.removals {
+		flags = append(flags, "--remove="+name)
+	}
+	if p.sendsSettings() {
+		flags = append(flags, SettingsFlag)
+	}
+	if len(flags) > 0 && p.options.Prune {
+		flags = append(flags, "--prune")
+	}
+	if len(flags) > 0 && p.options.Force {
+		flags = append(flags, "--force")
+	}
+	return flags
+}
+
+// describeJoin announces what the flags of the join command change.
+func (p *hostPlanner) describeJoin(step *Step, v visit, roles *rolePlan) {
+	if !v.joins {
+		if p.isNew && len(p.host.Settings) > 0 {
+			p.diff.Warnings = lists.Union(p.diff.Warnings, "some new hosts have settings: "+settingsHint)
 		}
 		return
 	}
-	// A join that was killed may have added settings and certificates that the host has not reported.
-	mayHaveMore := d.firstJoin && r != nil && r.Settings != nil
-	for _, lost := range d.RemovedNames {
-		_, isProfile := program.Find(lost.Certificate)
-		if mayHaveMore && c.options.Prune && isProfile && d.certificateNames[lost.Certificate] == nil {
-			d.Removals = lists.Union(d.Removals, lost.Certificate)
-		}
+	for _, name := range v.removals {
+		p.describeRemoval(step, name, roles.successors[name])
 	}
-	for _, name := range d.Removals {
-		c.describeRemoval(d, name, r)
-		d.JoinFlags = append(d.JoinFlags, "--remove="+name)
+	if p.sendsSettings() {
+		p.describeSettings(step, v)
 	}
-	hadSettings := r != nil && (r.SettingsDigest != "" || len(r.UnlistedSettings) > 0)
-	if hadSettings || mayHaveMore || len(h.Settings) > 0 {
-		d.JoinFlags = append(d.JoinFlags, SettingsFlag)
-		c.describeSettings(d, h, r)
+	if r := p.record.LastReport(); hadSettings(r) && r.Settings == nil && p.options.Prune {
+		step.announce(aboutSettings, "remove the settings that only an earlier file had")
 	}
-	if hadSettings && r.Settings == nil && c.options.Prune {
-		d.addDetail("remove the settings that only an earlier file had")
-	}
-	if len(d.JoinFlags) > 0 && c.options.Prune {
-		d.JoinFlags = append(d.JoinFlags, "--prune")
-	}
-	if len(d.JoinFlags) > 0 && c.options.Force {
-		d.addDetail("overwrite any hand edit that conflicts with the file")
-		d.JoinFlags = append(d.JoinFlags, "--force")
+	if slices.Contains(p.joinFlags(v), "--force") {
+		step.announce(aboutSettings, "overwrite any hand edit that conflicts with the file")
 	}
 }
 
-func (c *comparison) describeSettings(d *HostDiff, h *fleet.Host, r *report.Report) {
-	diff, current := c.settingsDiff(h, r)
-	for _, k := range h.Settings.Keys() {
-		line := k.String() + " = " + h.Settings[k]
-		if k.IsCommand() && h.Settings[k] != "[]" {
+func (p *hostPlanner) describeSettings(step *Step, v visit) {
+	r := p.record.LastReport()
+	diff, current := p.settingsDiff(p.host, r)
+	for _, k := range p.host.Settings.Keys() {
+		line := k.String() + " = " + p.host.Settings[k]
+		if k.IsCommand() && p.host.Settings[k] != "[]" {
 			line += " (runs as root)"
 		}
 		switch {
 		case slices.Contains(diff.Conflicts, k):
-			d.addDetail(`adopt %s. The key was set by hand, so another value needs "%s"`, line, forceCommand(h))
+			step.announce(aboutSettings, `adopt %s. The key was set by hand, so another value needs "%s"`, line, forceCommand(p.host))
 		case diff.Set[k] == "":
 		case r == nil || r.Settings == nil:
-			d.addDetail("set %s", line)
+			step.announce(aboutSettings, "set %s", line)
 		case current[k] == "":
-			d.addDetail("add %s", line)
+			step.announce(aboutSettings, "add %s", line)
 		default:
-			d.addDetail("change %s", line)
+			step.announce(aboutSettings, "change %s", line)
 		}
 	}
 	for _, k := range diff.Remove {
-		if k.Table == settings.Secret || !slices.Contains(d.Removals, k.Name) {
-			d.addDetail("remove %s", k)
+		if k.Table == settings.Secret || !slices.Contains(v.removals, k.Name) {
+			step.announce(aboutSettings, "remove %s", k)
 		}
 	}
 	for _, k := range diff.Released {
-		d.addDetail("leave %s to the host, where it was edited by hand", k)
+		step.announce(aboutSettings, "leave %s to the host, where it was edited by hand", k)
 	}
 	for _, k := range slices.Concat(diff.Set.Keys(), diff.Remove) {
+		if k.Field != "directory" && k.Field != "folder" {
+			continue
+		}
 		_, isInstalled := r.Find(k.Name)
-		if isInstalled && r.Settings != nil && h.Runs(k.Name) && (k.Field == "directory" || k.Field == "folder") {
-			d.addDetail("%s: another directory deletes the old files, which needs --prune and a stopped service", k.Name)
+		if isInstalled && r.Settings != nil && p.host.Runs(k.Name) {
+			step.announce(aboutSettings, "%s: another directory deletes the old files, which needs --prune and a stopped service", k.Name)
 		}
 	}
 }
 
-func (c *comparison) describeRemoval(d *HostDiff, name string, r *report.Report) {
+func (p *hostPlanner) describeRemoval(step *Step, name, successor string) {
+	r := p.record.LastReport()
 	const unchecked = " (other programs are not checked)"
 	action := "delete its files and settings"
-	if successor := d.successors[name]; successor != "" {
+	if successor != "" {
 		action = "hand its files over to " + successor + " if the directory and the unit are the same. Otherwise, " + action
 	}
 	switch {
 	case r == nil || r.Settings == nil:
-		d.addDetail("%s: delete its files and settings, unless the host finds them in use. An older omen-agent probes only the first name, so upgrade it first", name)
+		step.announce(aboutSettings, "%s: delete its files and settings, unless the host finds them in use. An older omen-agent probes only the first name, so upgrade it first", name)
 	case isKnownWithoutService(name, r):
-		d.addDetail("%s: %s, because it has no service"+unchecked, name, action)
-	case c.options.Force:
-		d.addDetail("%s: %s, unless its service presents the certificate"+unchecked, name, action)
+		step.announce(aboutSettings, "%s: %s, because it has no service"+unchecked, name, action)
+	case p.options.Force:
+		step.announce(aboutSettings, "%s: %s, unless its service presents the certificate"+unchecked, name, action)
 	default:
-		d.addDetail("%s: %s, unless its service is running"+unchecked, name, action)
+		step.announce(aboutSettings, "%s: %s, unless its service is running"+unchecked, name, action)
 	}
 }
 
@@ -125,19 +162,21 @@ func isKnownWithoutService(name string, r *report.Report) bool {
 
 // explainCustomProfiles spells out a new key that is neither a setting nor a known profile, because it
 // may be a mistake.
-func (c *comparison) explainCustomProfiles(d *HostDiff, h *fleet.Host) {
-	for _, p := range h.Programs {
-		isNew := slices.ContainsFunc(d.AddedNames, func(n CertificateNames) bool { return n.Certificate == p.Name && len(n.Names) == len(p.Names) })
-		if !isNew || program.IsBuiltIn(p.Name) || h.HasProfile(p.Name) {
+func (p *hostPlanner) explainCustomProfiles(step *Step, roles *rolePlan) {
+	for _, profile := range p.host.Programs {
+		isNew := slices.ContainsFunc(roles.added, func(n CertificateNames) bool {
+			return n.Certificate == profile.Name && len(n.Names) == len(profile.Names)
+		})
+		if !isNew || program.IsBuiltIn(profile.Name) || p.host.HasProfile(profile.Name) {
 			continue
 		}
-		if fleet.MisplacedKeyHint(p.Name) != "" || !strings.Contains(p.Names[0], ".") {
-			d.addDetail("%s: a certificate for the DNS name %s, which needs a custom profile %q on the host", p.Name, p.Names[0], p.Name)
+		if fleet.MisplacedKeyHint(profile.Name) != "" || !strings.Contains(profile.Names[0], ".") {
+			step.announce(aboutSettings, "%s: a certificate for the DNS name %s, which needs a custom profile %q on the host", profile.Name, profile.Names[0], profile.Name)
 		}
-		if hint := fleet.MisplacedKeyHint(p.Name); hint != "" {
-			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf("%q is read as the name of a profile, and is not a setting: %s", p.Name, hint))
-		} else if builtIn := program.Aliases[p.Name]; builtIn != "" {
-			c.diff.Warnings = lists.Union(c.diff.Warnings, fmt.Sprintf("%q is not a built-in profile: did you mean %s?", p.Name, builtIn))
+		if hint := fleet.MisplacedKeyHint(profile.Name); hint != "" {
+			p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%q is read as the name of a profile, and is not a setting: %s", profile.Name, hint))
+		} else if builtIn := program.Aliases[profile.Name]; builtIn != "" {
+			p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%q is not a built-in profile: did you mean %s?", profile.Name, builtIn))
 		}
 	}
 }
@@ -149,7 +188,10 @@ func (c *comparison) warnAboutIdleAgents() {
 	for _, h := range c.fleet.Hosts {
 		record := c.observed.Hosts[h.Name]
 		_, notRenewing := record.LastReport().Alarm(alarm.KindRenewal)
-		if condition.OfRecord(record) == "" && (notRenewing || condition.IsSilent(record, c.observed.Time)) && !slices.Contains(c.options.NamedHosts, h.Name) {
+		switch {
+		case condition.OfRecord(record) != "":
+		case slices.Contains(c.options.NamedHosts, h.Name):
+		case notRenewing, condition.IsSilent(record, c.observed.Time):
 			names = append(names, h.Name)
 		}
 	}

@@ -91,10 +91,13 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 				tc.change(observed)
 			}
 			diff := mustCompare(t, mustParse(t, header+tc.after), observed, tc.options)
-			got := fmt.Sprint(diff.Warnings, diff.Migrations())
+			got := fmt.Sprint(diff.Warnings)
+			for _, m := range diff.Migrations {
+				got += fmt.Sprint(m.Requests)
+			}
 			for _, d := range diff.Hosts {
-				got += fmt.Sprintln(d, "flags", d.JoinFlags, "first", d.Withdrawals, d.Withdrawn, "last", d.Retirements, "handovers", d.Handovers)
-				got += fmt.Sprint(lists.Filter(d.Changes, func(c openbao.Change) bool { return strings.Contains(c.Path, "/roles/") }))
+				got += fmt.Sprintln(d, "flags", d.JoinFlags, "first", requestsIn(d, Withdraw), effectsOf(d), "last", requestsIn(d, Retire), "handovers", d.Handovers)
+				got += fmt.Sprint(lists.Filter(requestsIn(d, Grant), func(c openbao.Change) bool { return strings.Contains(c.Path, "/roles/") }))
 			}
 			if !strings.Contains(got, tc.want) || strings.Contains(got, tc.unwanted) {
 				t.Errorf("want %q without %q, got:\n%s", tc.want, tc.unwanted, got)

@@ -6,109 +6,176 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/hashicorp/go-version"
-
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
 )
 
-// planSSH decides whether "omen apply" connects to the host over SSH, and whether the host then
-// joins, renews or upgrades omen-agent.
-func (c *comparison) planSSH(d *HostDiff, h *fleet.Host, record openbao.Host, dc *driftCollector) {
-	isNamed := slices.Contains(c.options.NamedHosts, h.Name)
-	d.firstJoin = !record.HasLoggedIn() || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
-	manualConfig := record.Report != nil && record.Report.Document == ""
-	connects := !dc.needsTrustRoot && c.usesSSH(h, record, isNamed)
-	needsUpgrade := c.planUpgrade(d, record, isNamed)
-	c.recordVersionDrift(d, connects)
-	if !connects {
-		d.Upgrade = nil
-		return
-	}
-	if !d.firstJoin && !manualConfig {
-		d.Rejoin = d.Rejoin || dc.needsJoin
-	}
-	// A host whose last join failed may already have certificates, which the next join keeps.
-	if (!d.firstJoin || record.Report != nil) && !manualConfig {
-		d.Removals = dc.removals
-		d.Renewals = lists.Union(dc.renewals, d.certsWithChangedNames...)
-		d.Renewals = lists.Union(d.Renewals, c.renewalsToRegister(h)...)
-		d.planRepairs(h, record.LastReport(), isNamed)
-	}
-	d.RunsJoin = d.firstJoin || d.Rejoin || isNamed && !manualConfig
-	d.SSHRequired = d.firstJoin && !d.Rejoin && !h.Uncertified || isNamed
-	if d.RunsJoin || len(d.Renewals) > 0 || needsUpgrade || d.needsLogin || isNamed {
-		d.SSH = h.SSH.String()
-		d.runtimePolicies = c.runtimePolicies(d, h)
-		d.Local = c.options.IsLocal != nil && c.options.IsLocal(h.SSH)
-	}
-	dc.markPlannedDrifts(d)
+// A visit is the decision on what "omen apply" does on a host over SSH.
+type visit struct {
+	rejoin      bool     // whether the host must join again, even if omen does not connect
+	negatedArgs []string // see [HostDiff.NegatedArgs]
+
+	connects   bool
+	isRequired bool // see [HostDiff.SSHRequired]
+	joins      bool
+	upgrade    *Upgrade
+	renewals   []string // certificates to renew
+	repairs    []string // those of renewals whose services have failed
+	removals   []string // profiles whose certificates the join removes
 }
 
-// usesSSH reports whether omen may connect to the host over SSH. The first rule that applies
-// decides:
-//
-//   - With [Options.NoSSH] or ssh = false, omen never connects.
-//   - omen connects to a host that the operator named on the command line.
-//   - omen skips a blocked host, which could not log in.
-//   - omen connects if the file has no TPM ID for the host.
-//   - omen connects if the TPM is uncertified, because that needs a setting on the host.
-//   - Otherwise the host is enrolled without SSH. omen connects only after its first login, and
-//     only if the file sets "ssh" for it.
-func (c *comparison) usesSSH(h *fleet.Host, record openbao.Host, isNamed bool) bool {
-	return !c.forbidsSSH(h) && (isNamed || !record.IsBlocked() && (h.TPM == "" || h.Uncertified || h.SSHSetting == fleet.On && record.HasLoggedIn()))
-}
-
-func (c *comparison) forbidsSSH(h *fleet.Host) bool {
-	return c.options.NoSSH || h.SSHSetting == fleet.Off
-}
-
-// Upgrade describes the installation of an omen-agent package on a host.
-type Upgrade struct {
-	From string `json:"from,omitempty"` // "" if the host has not reported its version
-	To   string `json:"to"`
-}
-
-// planUpgrade sets d.Upgrade and returns true if the host may need the omen-agent package. A host
-// that has reported its version is upgraded only if that version is known to be older, or if the
-// operator named the host.
-func (c *comparison) planUpgrade(d *HostDiff, record openbao.Host, isNamed bool) bool {
-	u := &Upgrade{To: c.options.Version}
-	if record.Report != nil {
-		u.From = record.Report.Version
+// decideVisit decides whether omen connects to the host, and whether the host then joins, renews or
+// upgrades omen-agent.
+func (p *hostPlanner) decideVisit(roles *rolePlan, boot *BootPlan, drift *driftCollector) visit {
+	v := visit{negatedArgs: drift.negatedArgs}
+	if p.record.HasLoggedIn() {
+		v.rejoin = p.gainsProgram(p.host, p.name) || switchesToUncertifiedTPM(p.host, p.record)
 	}
-	order, known := CompareVersions(u.From, u.To)
-	if u.To == "" || u.From != "" && !isNamed && (!known || order >= 0) {
+	mayConnect := !drift.needsTrustRoot && p.usesSSH()
+	upgrade := p.decideUpgrade()
+	p.recordVersionDrift(upgrade, mayConnect)
+	if !mayConnect {
+		return v
+	}
+	v.upgrade = upgrade
+	if drift.needsJoin && !p.firstJoin && !p.isConfiguredByHand() {
+		v.rejoin = true
+	}
+	if p.mayHaveJoinedCertificates() {
+		v.removals = drift.removals
+		v.repairs = p.repairs(roles)
+		v.renewals = lists.Union(drift.renewals, slices.Concat(roles.changed, p.renewalsToRegister(), v.repairs)...)
+	}
+	v.removals = lists.Union(v.removals, p.unreportedRemovals(roles)...)
+	v.joins = p.runsJoin(v)
+	v.isRequired = p.requiresSSH(v)
+	v.connects = p.hasReasonToConnect(v, boot)
+	drift.markPlannedDrifts(v)
+	return v
+}
+
+// usesSSH reports whether omen may connect to the host over SSH.
+func (p *hostPlanner) usesSSH() bool {
+	switch {
+	case p.forbidsSSH():
+		return false
+	case p.isNamed:
+		return true
+	case p.record.IsBlocked(): // the host could not log in
+		return false
+	case p.host.TPM == "":
+		return true
+	case p.host.Uncertified: // such a TPM needs a setting on the host
+		return true
+	case !p.record.HasLoggedIn(): // a host with a TPM ID is enrolled without SSH
 		return false
 	}
-	d.Upgrade = u
+	return p.host.SSHSetting == fleet.On
+}
+
+func (p *hostPlanner) forbidsSSH() bool { return p.options.NoSSH || p.host.SSHSetting == fleet.Off }
+
+func (p *hostPlanner) isConfiguredByHand() bool {
+	return p.record.Report != nil && p.record.Report.Document == ""
+}
+
+// mayHaveJoinedCertificates reports whether the host may have certificates from an earlier join.
+func (p *hostPlanner) mayHaveJoinedCertificates() bool {
+	switch {
+	case p.isConfiguredByHand():
+		return false
+	case p.firstJoin: // the next join keeps the certificates of a failed join
+		return p.record.Report != nil
+	}
 	return true
 }
 
-// recordVersionDrift records a drift if the host's omen-agent is known to be older than the
-// package. planned specifies whether the plan installs the package.
-func (c *comparison) recordVersionDrift(d *HostDiff, planned bool) {
-	if d.Upgrade == nil {
-		return
+func (p *hostPlanner) runsJoin(v visit) bool {
+	switch {
+	case p.firstJoin, v.rejoin:
+		return true
+	case p.isConfiguredByHand():
+		return false
 	}
-	if order, known := CompareVersions(d.Upgrade.From, d.Upgrade.To); !known || order >= 0 {
-		return
-	}
-	drift := &Drift{Host: d.Host, Problem: "the host still runs omen-agent " + d.Upgrade.From, Hint: "install the package of " + d.Upgrade.To + " on the host"}
-	if planned {
-		drift.markPlanned()
-	}
-	c.diff.Drifts = append(c.diff.Drifts, drift)
+	return p.isNamed
 }
 
-// CompareVersions compares two versions and returns -1, 0 or 1. It accepts both the binary's format
-// (v0.3.0-rc1) and the package format (0.3.0~rc1). known is false if either version is invalid.
-func CompareVersions(a, b string) (order int, known bool) {
-	versionA, errA := version.NewSemver(strings.ReplaceAll(a, "~", "-"))
-	versionB, errB := version.NewSemver(strings.ReplaceAll(b, "~", "-"))
-	if errA != nil || errB != nil {
-		return 0, false
+func (p *hostPlanner) requiresSSH(v visit) bool {
+	switch {
+	case p.isNamed:
+		return true
+	case v.rejoin, p.host.Uncertified: // OpenBao knows the TPM, so the operator can join by hand
+		return false
 	}
-	return versionA.Compare(versionB), true
+	return p.firstJoin
+}
+
+func (p *hostPlanner) hasReasonToConnect(v visit, boot *BootPlan) bool {
+	switch {
+	case p.isNamed:
+		return true
+	case v.joins, len(v.renewals) > 0, v.upgrade != nil:
+		return true
+	case p.record.Report == nil: // older agents log in only to renew
+		return false
+	}
+	return p.host.Boot == fleet.BootSigned && boot.NeedsLogin
+}
+
+// gainsProgram reports whether the file adds a program to a host, which means that one of the
+// host's certificates has no PKI role yet. It returns false for a host without any managed role,
+// such as a host that was set up manually. The name argument is the host's current name in OpenBao.
+func (c *comparison) gainsProgram(h *fleet.Host, name string) bool {
+	return len(c.managedRoles[name]) > 0 && slices.ContainsFunc(h.Certificates(), func(cert fleet.Certificate) bool {
+		cert.Host = name
+		return c.observed.Roles[c.observed.rolePath(cert)] == nil
+	})
+}
+
+// planVisit adds the steps that run omen-agent on the host.
+func (p *hostPlanner) planVisit(v visit, roles *rolePlan) {
+	switch {
+	case v.upgrade != nil && !p.firstJoin:
+		p.addAction(Prepare, "upgrade omen-agent", PrepareMachine)
+	case v.connects:
+		p.addAction(Prepare, "", PrepareMachine)
+	}
+	var step *Step
+	switch {
+	case v.joins:
+		step = p.addAction(Deliver, "update the host's settings and certificates", Join)
+	case len(v.renewals) > 0:
+		step = p.addAction(Deliver, "renew "+strings.Join(v.renewals, ", "), Renew)
+	case v.connects:
+		step = p.addAction(Deliver, "", Report)
+	default:
+		step = p.addAction(Deliver, "", NoAction) // announces what a join by hand does
+	}
+	for _, name := range v.repairs {
+		step.announce(aboutSettings, "%s: start its failed service, if that is enabled", name)
+	}
+	p.describeJoin(step, v, roles)
+	p.warnAboutHooks()
+	p.describeServices(step, v, roles)
+	p.explainCustomProfiles(step, roles)
+	if v.joins || p.isNew {
+		p.describeNewTrust(step)
+	}
+}
+
+// finishVisit makes the phase Retire depend on the host. Without a join, nothing shows that a new route
+// works, so the old route stays until a later apply.
+func (p *hostPlanner) finishVisit(v visit, roles *rolePlan) {
+	if v.connects && len(roles.newSuccessors) > 0 {
+		p.addAction(Deliver, "", CheckSuccessors)
+	}
+	if v.joins {
+		return
+	}
+	for _, step := range p.steps.In(Retire) {
+		step.Requests = nil
+	}
+	if v.rejoin && !switchesToUncertifiedTPM(p.host, p.record) {
+		p.warnf("%s has a new profile and must join again: %s", p.host.Name, joinHint(p.host.JoinArgs()))
+	}
 }

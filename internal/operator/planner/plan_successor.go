@@ -20,19 +20,20 @@ func (c *comparison) isBeingAdded(h *fleet.Host, cert fleet.Certificate) bool {
 	return reported.Serial == "" || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
 }
 
-// planRepairs renews the certificates of failed services, which corrects the owners of their keys and starts
-// them. On a host that the operator has not named, it repairs only successors.
-func (d *HostDiff) planRepairs(h *fleet.Host, r *report.Report, isNamed bool) {
-	for _, cert := range h.Certificates() {
+// repairs returns the certificates of failed services. Renewing them corrects the owners of their keys, and
+// starts the services. On a host that the operator has not named, omen repairs only successors.
+func (p *hostPlanner) repairs(roles *rolePlan) (certificates []string) {
+	r := p.record.LastReport()
+	for _, cert := range p.host.Certificates() {
 		reported, _ := r.Find(cert.Name)
 		if !condition.ObservedState(reported, r).HasFailed() {
 			continue
 		}
-		if isNamed || slices.Contains(d.Successors, cert.Name) {
-			d.Renewals = lists.Union(d.Renewals, cert.Name)
-			d.addDetail("%s: start its failed service, if that is enabled", cert.Name)
+		if p.isNamed || slices.Contains(roles.newSuccessors, cert.Name) {
+			certificates = append(certificates, cert.Name)
 		}
 	}
+	return certificates
 }
 
 // warnAboutMovedNames warns about each name in allowed that the file takes from one certificate, and gives to
@@ -55,4 +56,26 @@ func (c *comparison) warnAboutMovedNames(h *fleet.Host, from fleet.Certificate, 
 
 func coversName(names []string, name string) bool {
 	return slices.Contains(names, name) || slices.Contains(names, wildcard.For(name))
+}
+
+// successorOf returns the certificate that takes over names of an unlisted certificate, and that the host
+// does not use yet, as after a profile was renamed.
+func (c *comparison) successorOf(h *fleet.Host, old program.Certificate, names []string) (fleet.Certificate, bool) {
+	r := c.observed.Hosts[h.Name].LastReport()
+	_, isConfigured := r.Find(old.Name)
+	if !isConfigured || r.Document == "" || old.Keylime {
+		return fleet.Certificate{}, false
+	}
+	for _, cert := range h.Certificates() {
+		reported, _ := r.Find(cert.Name)
+		sharesName := len(lists.Subtract(names, cert.Names...)) < len(names)
+		isPending := reported.Serial == "" || reported.State == report.NotServed || condition.ObservedState(reported, r).IsFault()
+		if cert.Keylime || cert.Usage != old.Usage {
+			continue
+		}
+		if isPending && sharesName {
+			return cert, true
+		}
+	}
+	return fleet.Certificate{}, false
 }

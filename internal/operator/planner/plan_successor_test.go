@@ -46,7 +46,7 @@ func TestPlanForFailedServicesAndMovedNames(t *testing.T) {
 		}
 		diff := mustCompare(t, mustParse(t, header+tc.after), observed, tc.options)
 		d := diff.Hosts[0]
-		if got := fmt.Sprintln("successors", d.Successors, "renewals", d.Renewals, "withdrawn", d.Withdrawn, "warnings", diff.Warnings); !strings.Contains(got, tc.want) {
+		if got := fmt.Sprintln("successors", d.Successors, "renewals", d.Renewals, "withdrawn", effectsOf(d), "warnings", diff.Warnings); !strings.Contains(got, tc.want) {
 			t.Errorf("%s: got %s", name, got)
 		}
 	}

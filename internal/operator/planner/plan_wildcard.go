@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/wildcard"
 )
@@ -67,14 +66,17 @@ func (c *comparison) listsName(host, certificate, name string) bool {
 
 // checkWildcardSupport rejects a new wildcard for an omen-agent that would stop renewing the certificate.
 // A host that has never logged in has no certificate to lose.
-func (c *comparison) checkWildcardSupport(d *HostDiff, h *fleet.Host, record openbao.Host) {
-	if !record.HasLoggedIn() || record.Report != nil && record.Report.Wildcards {
+func (p *hostPlanner) checkWildcardSupport(addedNames []CertificateNames) {
+	if !p.record.HasLoggedIn() {
 		return
 	}
-	for _, added := range d.AddedNames {
+	if p.record.Report != nil && p.record.Report.Wildcards {
+		return
+	}
+	for _, added := range addedNames {
 		if i := slices.IndexFunc(added.Names, wildcard.Is); i >= 0 {
-			c.Add(h.LineOf(added.Certificate), `upgrade the plugin and omen-agent first, without the wildcard in the file. To upgrade omen-agent, run "omen apply --package FILE"`,
-				"%s: the omen-agent of %s is too old for the wildcard %s, or has not reported since its upgrade", added.Certificate, h.Name, added.Names[i])
+			p.Add(p.host.LineOf(added.Certificate), `upgrade the plugin and omen-agent first, without the wildcard in the file. To upgrade omen-agent, run "omen apply --package FILE"`,
+				"%s: the omen-agent of %s is too old for the wildcard %s, or has not reported since its upgrade", added.Certificate, p.host.Name, added.Names[i])
 		}
 	}
 }

@@ -3,9 +3,6 @@
 package planner
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -23,73 +20,144 @@ import (
 // stores this text, so it must not be reworded.
 const joiningMarker = "# omen apply has this host join, and has not seen it serve yet\n"
 
-// planPolicy updates the host's policy so that it grants keptRoles and no other managed PKI role. A
+// planPolicy updates the host's policy so that it grants the planned PKI roles and no other managed role. A
 // renamed host keeps the rules that operators added to its policy.
-func (c *comparison) planPolicy(d *HostDiff, h *fleet.Host, keptRoles []string) {
-	stored := c.observed.Policies[h.Name]
-	marker := ""
-	unordered := strings.Replace(stored, orderMarker, "", 1)
-	before, marked := strings.CutPrefix(unordered, joiningMarker)
-	if marked || d.RunsJoin && (d.firstJoin || d.Rejoin) {
-		marker = joiningMarker
+func (p *hostPlanner) planPolicy(v visit, roles *rolePlan, grants grantPlan) {
+	policy, err := p.renderPolicy(roles, grants)
+	if err != nil {
+		p.Add(p.host.LineOf(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(p.host.Name), err)
+		return
 	}
-	withoutReports, after, err := c.renderPolicy(d, h, slices.Concat(keptRoles, d.replacedRoles))
-	write := func(text string) openbao.Change { return policyChange(h.Name, d.withOrderMarker(text)) }
-	switch {
-	case err != nil:
-		c.Add(h.LineOf(""), "rewrite it in HCL, or delete it", "cannot extend policy %s: %v", attest.HostPolicy(h.Name), err)
-	case marker+after == unordered:
-		if lacksMarker := unordered == stored && d.withOrderMarker(stored) != stored; lacksMarker && len(d.Changes) > 0 {
-			d.addChange(write(stored))
-		} else if lacksMarker {
-			c.diff.OrderMarkerChanges[h.Name] = write(stored)
-		}
-	case after == "":
-		d.addChange(policyChange(h.Name, ""))
-	case marker+withoutReports == unordered && d.SSH == "" && !c.stopsPolling(h):
-		c.diff.ReportRuleChanges[h.Name] = write(marker + after)
-	default:
-		d.addChange(write(marker + after))
+	retirement := p.addStep(Retire, "remove the old PKI roles from the host's policy")
+	grant := p.planPolicyWrite(v, roles, policy)
+	for _, e := range grants.gained() {
+		grant.announce(aboutAccess, "grant permission to %s", describeGrant(e))
 	}
-	if d.RunsJoin {
-		d.AfterJoin = write(after)
-		c.planRetirements(d, h, after)
+	p.withdrawGrants(grants)
+	p.describeEarlierMounts(v, grant, retirement)
+	p.warnAboutOtherRules(p.withoutEarlierMounts(policy.complete), policy.managed)
+	if p.correctsPolicy(policy, roles, grants) {
+		grant.announce(aboutRecords, "correct the policy %s", attest.HostPolicy(p.host.Name))
 	}
-	if withoutReports != before && after != before && d.PreviousName == "" && len(d.AddedNames) == 0 && len(d.RemovedNames) == 0 && lists.SameSet(d.oldGrants, d.newGrants) {
-		d.addDetail("correct the policy %s", attest.HostPolicy(h.Name))
+	if !v.joins {
+		return
+	}
+	p.addStep(Confirm, "", p.writePolicy(roles, policy.complete))
+	final := withoutRules(p.withoutEarlierMounts(policy.complete), pkiRoleRules(roles.replacedPaths...))
+	if p.options.Prune && final != policy.complete {
+		retirement.Requests = []openbao.Change{p.writePolicy(roles, final)}
 	}
 }
 
-// renderPolicy returns two versions of the host's new policy. The first, withoutReports, updates
-// only the rules for PKI roles and grants. The second, complete, also updates the rules for sending
-// reports.
-func (c *comparison) renderPolicy(d *HostDiff, h *fleet.Host, keptRoles []string) (withoutReports, complete string, err error) {
-	desired := pkiRoleRules(keptRoles...) + c.grantRules(h.Name, d.newGrants...)
-	grantRules, _ := openbao.ParseRules(c.grantRules(cmp.Or(d.PreviousName, h.Name), d.oldGrants...) + c.grantRules(h.Name, d.newGrants...)) // generated rules always parse
-	withoutReports, err = replaceManagedRules(c.basePolicy(d), desired, func(r openbao.Rule) bool {
-		path := strings.Replace(r.Path, "/sign/", "/roles/", 1)
-		_, managed := c.managedCertificate(path)
-		return managed && (roleOwner(path) == h.Name || roleOwner(path) == d.PreviousName) || slices.ContainsFunc(grantRules, r.Equal)
+func (p *hostPlanner) writePolicy(roles *rolePlan, text string) openbao.Change {
+	return policyChange(p.host.Name, roles.withOrderMarker(text))
+}
+
+// planPolicyWrite adds the step that writes the new policy. The step has no request if the stored policy is
+// up to date, or needs only a migration.
+func (p *hostPlanner) planPolicyWrite(v visit, roles *rolePlan, policy renderedPolicy) *Step {
+	stored := p.observed.Policies[p.host.Name]
+	unordered := strings.Replace(stored, orderMarker, "", 1)
+	marker := ""
+	if strings.HasPrefix(unordered, joiningMarker) || p.startsJoin(v) {
+		marker = joiningMarker
+	}
+	write := p.writePolicy(roles, marker+policy.complete)
+	isCurrent := marker+policy.complete == unordered
+	lacksOrderMarker := unordered == stored && roles.withOrderMarker(stored) != stored
+	switch {
+	case isCurrent && !lacksOrderMarker:
+	case isCurrent && len(p.steps.In(Grant)) == 0:
+		p.migrate(addsOrderMarker, write)
+	case isCurrent:
+		return p.addStep(Grant, "", write)
+	case policy.complete == "":
+		return p.addStep(Grant, "delete the host's policy", policyChange(p.host.Name, ""))
+	case policy.complete == withoutMarkers(stored):
+		return p.addStep(Grant, "", write)
+	case marker+policy.withoutReports == unordered && !v.connects && !p.stopsPolling():
+		p.migrate(addsReportRule, write)
+	default:
+		return p.addStep(Grant, "update the host's policy", write)
+	}
+	return p.addStep(Grant, "")
+}
+
+// startsJoin reports whether the host needs a join that a later apply must repeat if it fails.
+func (p *hostPlanner) startsJoin(v visit) bool { return v.joins && (p.firstJoin || v.rejoin) }
+
+// correctsPolicy reports whether the policy changes, although no other line of the plan explains that.
+func (p *hostPlanner) correctsPolicy(policy renderedPolicy, roles *rolePlan, grants grantPlan) bool {
+	before := withoutMarkers(p.observed.Policies[p.host.Name])
+	switch {
+	case policy.withoutReports == before, policy.complete == before:
+		return false
+	case p.previousName != "":
+		return false
+	case len(roles.added) > 0, len(roles.removed) > 0:
+		return false
+	}
+	return lists.SameSet(grants.before, grants.after)
+}
+
+// renderedPolicy is a host's new policy, without markers.
+type renderedPolicy struct {
+	complete       string
+	withoutReports string // has the new rules for PKI roles and grants, but the old rules for reports
+	managed        string // only the rules that come from the file
+}
+
+func (p *hostPlanner) renderPolicy(roles *rolePlan, grants grantPlan) (policy renderedPolicy, err error) {
+	newGrants := p.grantRules(p.host.Name, grants.after...)
+	access := pkiRoleRules(slices.Concat(roles.keptPaths, roles.replacedPaths)...) + newGrants
+	grantRules, _ := openbao.ParseRules(p.grantRules(p.name, grants.before...) + newGrants) // generated rules always parse
+	policy.withoutReports, err = replaceManagedRules(p.basePolicy(), access, func(r openbao.Rule) bool {
+		return p.isRoleRule(r) || slices.ContainsFunc(grantRules, r.Equal)
 	})
 	if err != nil {
-		return "", "", err
+		return policy, err
 	}
-	withoutReports = c.planEarlierMounts(d, h, withoutReports)
-	path := report.Path(c.observed.AuthPath, h.Name)
-	reportRule := ""
+	if p.losesEarlierMounts() {
+		policy.withoutReports = p.withoutEarlierMounts(policy.withoutReports)
+	}
+	reporting := p.controllerRule(p.host)
+	if access != "" || p.reportsWithoutAccess() {
+		reporting = formatRule(report.Path(p.observed.AuthPath, p.host.Name), "update") + reporting
+	}
+	policy.managed = access + reporting
+	policy.complete, err = replaceManagedRules(policy.withoutReports, reporting, p.isReportRule)
+	return policy, err
+}
+
+// reportsWithoutAccess reports whether a host sends reports even if it has no certificate and no grant.
+func (p *hostPlanner) reportsWithoutAccess() bool {
+	if p.host.Trust == fleet.On || p.host.PushAgent {
+		return true
+	}
 	// A host that loses its last service still has to report that its files are gone.
-	isReporting := c.observed.Hosts[h.Name].Report != nil && strings.Contains(withoutReports, path)
-	if desired != "" || h.Trust == fleet.On || h.PushAgent || isReporting {
-		reportRule = formatRule(path, "update")
+	return p.observed.Hosts[p.host.Name].Report != nil && strings.Contains(p.basePolicy(), report.Path(p.observed.AuthPath, p.host.Name))
+}
+
+// isRoleRule reports whether a rule is about one of the host's managed PKI roles.
+func (p *hostPlanner) isRoleRule(r openbao.Rule) bool {
+	path := rolePathOf(r)
+	if owner := roleOwner(path); owner != p.host.Name && owner != p.name {
+		return false
 	}
-	reportPaths := []string{path, report.Path(c.observed.AuthPath, d.PreviousName), keylimestate.Path(c.observed.AuthPath)}
-	complete, err = replaceManagedRules(withoutReports, reportRule+c.controllerRule(h), func(r openbao.Rule) bool { return slices.Contains(reportPaths, r.Path) })
-	c.warnAboutOtherRules(d, c.withoutEarlierMounts(h, complete), desired+reportRule+c.controllerRule(h))
-	return withoutReports, complete, err
+	_, managed := p.managedCertificate(path)
+	return managed
+}
+
+func rolePathOf(r openbao.Rule) string { return strings.Replace(r.Path, "/sign/", "/roles/", 1) }
+
+// isReportRule reports whether a rule is about the host's own reports, or about those on Keylime.
+func (p *hostPlanner) isReportRule(r openbao.Rule) bool {
+	auth := p.observed.AuthPath
+	return slices.Contains([]string{report.Path(auth, p.host.Name), report.Path(auth, p.name), keylimestate.Path(auth)}, r.Path)
 }
 
 // warnAboutOtherRules notes the permissions that an operator has added to a host's policy.
-func (c *comparison) warnAboutOtherRules(d *HostDiff, policy, managed string) {
+func (p *hostPlanner) warnAboutOtherRules(policy, managed string) {
 	if policy == managed {
 		return
 	}
@@ -102,70 +170,20 @@ func (c *comparison) warnAboutOtherRules(d *HostDiff, policy, managed string) {
 		}
 	}
 	if len(paths) > 0 {
-		c.warnAboutAccess(d, "has rules in its policy that are not from the file, and that stay unchanged: %s", strings.Join(paths, ", "))
+		p.warnAboutAccess("has rules in its policy that are not from the file, and that stay unchanged: %s", strings.Join(paths, ", "))
 	}
 }
 
 // basePolicy returns the existing policy text from which the host's new policy is derived. For a
 // new or renamed host, it ignores a policy that already exists under the new name, because an
 // earlier host left that policy behind.
-func (c *comparison) basePolicy(d *HostDiff) string {
-	name := d.Host
-	if d.New || d.PreviousName != "" {
-		name = d.PreviousName
+func (p *hostPlanner) basePolicy() string {
+	if p.isNew {
+		return ""
 	}
-	return strings.Replace(strings.TrimPrefix(c.observed.Policies[name], joiningMarker), orderMarker, "", 1)
+	return withoutMarkers(p.observed.Policies[p.name])
 }
 
-// pkiRoleRules returns the policy rules that allow a host to request certificates from the given
-// PKI roles and to read the roles' allowed names.
-func pkiRoleRules(rolePaths ...string) (text string) {
-	for _, path := range rolePaths {
-		text += fmt.Sprintf(signRuleFormat, strings.Replace(path, "/roles/", "/sign/", 1)) + formatRule(path, "read")
-	}
-	return text
-}
-
-const signRuleFormat = `path "%s" {
-  capabilities        = ["update"]
-  required_parameters = ["csr"]
-  allowed_parameters  = { "csr" = [], "ttl" = [], "format" = [] }
-}
-`
-
-func formatRule(path, capability string) string {
-	return fmt.Sprintf("path %q {\n  capabilities = [%q]\n}\n", path, capability)
-}
-
-// replaceManagedRules replaces the managed rules in the policy text with the desired rules, and
-// preserves all other text. If the managed rules differ only in formatting, it returns text
-// unchanged.
-func replaceManagedRules(text, desired string, isManaged func(openbao.Rule) bool) (string, error) {
-	if strings.HasPrefix(strings.TrimSpace(text), "{") {
-		return "", errors.New("it is written in JSON")
-	}
-	existing, err := openbao.ParseRules(text)
-	existing = lists.Filter(existing, isManaged)
-	if len(existing) == strings.Count(desired, "path \"") && hasRules(existing, desired) {
-		return text, err
-	}
-	for _, rule := range slices.Backward(existing) {
-		text = text[:rule.Start] + text[rule.End:]
-	}
-	text = strings.TrimSpace(text)
-	if text != "" {
-		text += "\n"
-	}
-	return text + desired, err
-}
-
-// hasRules reports whether policy contains every rule in text, regardless of formatting.
-func hasRules(policy openbao.Rules, text string) bool {
-	desired, err := openbao.ParseRules(text)
-	return err == nil && !slices.ContainsFunc(desired, func(r openbao.Rule) bool { return !slices.ContainsFunc(policy, r.Equal) })
-}
-
-// GrantsRole reports whether policy has the rules that omen writes for a PKI role.
-func GrantsRole(policy openbao.Rules, rolePath string) bool {
-	return hasRules(policy, pkiRoleRules(rolePath))
+func withoutMarkers(policy string) string {
+	return strings.TrimPrefix(strings.Replace(policy, orderMarker, "", 1), joiningMarker)
 }

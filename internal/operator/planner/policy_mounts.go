@@ -12,64 +12,60 @@ import (
 	"funlab.casa/omen/internal/util/lists"
 )
 
-// planEarlierMounts describes what happens to the rules for the fleet's earlier CA mounts, and returns
-// the policy to write before the host joins. A host keeps these rules until it has moved, because it
-// renews with them if its join fails.
-func (c *comparison) planEarlierMounts(d *HostDiff, h *fleet.Host, policy string) string {
-	roles := strings.Join(c.earlierRoles(h, policy), ", ")
+// losesEarlierMounts reports whether the host loses the rules for the fleet's earlier CA mounts without a
+// join. A host keeps these rules until it has moved, because it renews with them if its join fails.
+func (p *hostPlanner) losesEarlierMounts() bool { return p.options.Prune && p.hasMoved() }
+
+// describeEarlierMounts says which of two steps removes the rules for earlier mounts, or that they stay.
+func (p *hostPlanner) describeEarlierMounts(v visit, now, afterJoin *Step) {
+	roles := strings.Join(p.earlierRoles(), ", ")
 	switch {
 	case roles == "":
-	case !c.options.Prune:
-		c.warnAboutAccess(d, `can still use an earlier CA through %s. To remove that, run "omen apply --prune"`, roles)
-	case c.hasMoved(d, h):
-		d.addDetail("remove the permission to use an earlier CA through %s", roles)
-		return c.withoutEarlierMounts(h, policy)
-	case d.RunsJoin:
-		d.addDetail("after the join, remove the permission to use an earlier CA through %s", roles)
+	case !p.options.Prune:
+		p.warnAboutAccess(`can still use an earlier CA through %s. To remove that, run "omen apply --prune"`, roles)
+	case p.losesEarlierMounts():
+		now.announce(aboutRecords, "remove the permission to use an earlier CA through %s", roles)
+	case v.joins:
+		afterJoin.announce(aboutRecords, "after the join, remove the permission to use an earlier CA through %s", roles)
 	default:
-		c.warnAboutAccess(d, `can still use an earlier CA through %s. When it has joined again, run "omen apply --prune"`, roles)
+		p.warnAboutAccess(`can still use an earlier CA through %s. When it has joined again, run "omen apply --prune"`, roles)
 	}
-	return policy
 }
 
 // hasMoved reports whether the host is known to use the fleet's current mount. A report from an
 // unfinished join does not count, because that join may have been rolled back.
-func (c *comparison) hasMoved(d *HostDiff, h *fleet.Host) bool {
-	record, _ := c.observed.RecordOf(h)
-	if record.Report == nil || d.firstJoin {
+func (p *hostPlanner) hasMoved() bool {
+	r := p.record.LastReport()
+	switch {
+	case r == nil, p.firstJoin:
 		return false
+	case r.Document == p.observed.Digest:
+		return true
 	}
-	document := c.observed.Documents[record.Report.Document]
-	return record.Report.Document == c.observed.Digest || document != nil && document.PKI.Path == c.observed.PKI.Path
+	document := p.observed.Documents[r.Document]
+	return document != nil && document.PKI.Path == p.observed.PKI.Path
 }
 
 // withoutEarlierMounts returns the policy without the rules that omen wrote for earlier CA mounts.
-func (c *comparison) withoutEarlierMounts(h *fleet.Host, policy string) string {
-	roles := c.earlierRoles(h, policy)
-	if len(roles) == 0 {
-		return policy
-	}
-	earlier, _ := openbao.ParseRules(pkiRoleRules(roles...)) // generated rules always parse
-	pruned, err := replaceManagedRules(policy, "", func(r openbao.Rule) bool { return slices.ContainsFunc(earlier, r.Equal) })
-	if err != nil {
-		return policy // planPolicy reports an invalid policy
-	}
-	return pruned
+func (p *hostPlanner) withoutEarlierMounts(policy string) string {
+	return withoutRules(policy, pkiRoleRules(p.earlierRoles()...))
 }
 
 // earlierRoles returns the host's PKI roles outside the fleet's mounts for which the policy has exactly
 // the rules that omen writes. The earlier join documents cannot identify those mounts, because operators
 // delete them after a root was compromised.
-func (c *comparison) earlierRoles(h *fleet.Host, policy string) (paths []string) {
-	rules, _ := openbao.ParseRules(policy) // an invalid policy has no managed rules
+func (p *hostPlanner) earlierRoles() (paths []string) {
+	rules, _ := openbao.ParseRules(p.basePolicy()) // an invalid policy has no managed rules
 	for _, r := range rules {
 		mount, role, _ := strings.Cut(r.Path, "/roles/")
 		owner, name, _ := strings.Cut(role, ".")
 		_, isCertificate := program.CertificateByName(name)
-		if !isCertificate || owner != h.Name && owner != h.PreviousName || slices.Contains(c.observed.Mounts(), mount) {
-			continue
-		}
-		if GrantsRole(rules, r.Path) && !c.mayBeConfiguredByHand(h, name) {
+		switch {
+		case !isCertificate:
+		case owner != p.host.Name && owner != p.host.PreviousName:
+		case slices.Contains(p.observed.Mounts(), mount):
+		case p.mayBeConfiguredByHand(p.host, name):
+		case GrantsRole(rules, r.Path):
 			paths = lists.Union(paths, r.Path)
 		}
 	}

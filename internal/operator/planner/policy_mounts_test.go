@@ -51,10 +51,11 @@ func TestPruneRemovesRulesOfEarlierMountOnceHostHasMoved(t *testing.T) {
 				t.Errorf("want only %q in:\n%s", tc.want, got)
 			}
 			for _, d := range diff.Hosts {
-				if (len(d.Retirements) > 0) != (tc.want == waits) || strings.Contains(fmt.Sprint(d.Retirements), "old_int") {
-					t.Errorf("after the join: %v", d.Retirements)
+				retirements := requestsIn(d, Retire)
+				if (len(retirements) > 0) != (tc.want == waits) || strings.Contains(fmt.Sprint(retirements), "old_int") {
+					t.Errorf("after the join: %v", retirements)
 				}
-				for _, change := range d.Changes {
+				for _, change := range requestsIn(d, Withdraw, Grant) {
 					observed.applyChange(change)
 				}
 			}

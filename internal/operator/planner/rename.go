@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -37,45 +36,45 @@ func (c *comparison) findByPreviousName(name string) *fleet.Host {
 }
 
 // previousNames returns the names that the PKI role for cert allows under the host's previous name.
-func (c *comparison) previousNames(d *HostDiff, cert fleet.Certificate) []string {
-	cert.Host = d.PreviousName
-	if role := c.observed.Roles[c.observed.rolePath(cert)]; role != nil {
+func (p *hostPlanner) previousNames(cert fleet.Certificate) []string {
+	cert.Host = p.previousName
+	if role := p.observed.Roles[p.observed.rolePath(cert)]; role != nil {
 		return role.Names()
 	}
 	return nil
 }
 
-// planRename renames the host record, and must run after the PKI roles and the policy for the new
-// name are planned. It then deletes the roles and the policy of the previous name, including any
-// that an interrupted run left behind.
-func (c *comparison) planRename(d *HostDiff, h *fleet.Host) {
+// planRename renames the host record, from when on the host uses the PKI roles and the policy of its new
+// name. It then deletes those of the previous name, including any that an interrupted run left behind.
+func (p *hostPlanner) planRename(roles *rolePlan) {
+	from, to := p.host.PreviousName, p.host.Name
 	switch {
-	case h.PreviousName == "":
+	case from == "":
 		return
-	case c.findByPreviousName(h.PreviousName) == nil:
-		c.warnf(`%s and %s both exist in OpenBao, so nothing is renamed. Remove the "was" key from the file, or run: %s`, h.Name, h.PreviousName, termsafe.Command("omen", "remove", h.PreviousName))
+	case p.findByPreviousName(from) == nil:
+		p.warnf(`%s and %s both exist in OpenBao, so nothing is renamed. Remove the "was" key from the file, or run: %s`, to, from, termsafe.Command("omen", "remove", from))
 		return
-	case d.PreviousName != "":
-		d.addChange(openbao.Write(c.observed.hostPath(h.PreviousName)+"/rename", openbao.Fields{"to": h.Name}))
+	case p.previousName != "":
+		p.addStep(Grant, "rename from "+from, openbao.Write(p.observed.hostPath(from)+"/rename", openbao.Fields{"to": to}))
 	}
-	changeCount := len(d.Changes)
-	for _, path := range slices.Sorted(slices.Values(c.managedRoles[h.PreviousName])) {
-		cert, _ := c.managedCertificate(path)
-		allowed, _ := c.releaseNames(d, cert, c.observed.Roles[path])
-		d.withdrawNames(c.observed.Roles[path], allowed, d.certificateNames[cert.Name])
-		if d.PreviousName != "" && d.certificateNames[cert.Name] == nil { // the file no longer lists this program
-			d.recordNameChanges(cert.Name, c.observed.Roles[path].Names(), nil)
+	deletion := p.addStep(Grant, "delete the leftover PKI roles and policy of "+from)
+	for _, path := range slices.Sorted(slices.Values(p.managedRoles[from])) {
+		role := p.observed.Roles[path]
+		wanted, _ := p.listedCertificate(role)
+		withdrawal, _ := p.narrowRole(role, wanted)
+		if p.previousName != "" && roles.names[wanted.Name] == nil {
+			withdrawal.announceNames(aboutRemovedNames, wanted.Name, role.Names())
 		}
-		d.addChange(openbao.Delete(path))
+		deletion.Requests = append(deletion.Requests, openbao.Delete(path))
 	}
-	if c.observed.Policies[h.PreviousName] != "" {
-		d.addChange(openbao.Delete(openbao.PolicyPath(attest.HostPolicy(h.PreviousName))))
+	if p.observed.Policies[from] != "" {
+		deletion.Requests = append(deletion.Requests, policyChange(from, ""))
 	}
-	if d.PreviousName == "" && len(d.Changes) > changeCount {
-		d.addDetail("delete the leftover PKI roles and policy of %s", h.PreviousName)
+	if p.previousName == "" && deletion.HasWork() {
+		deletion.announce(aboutRecords, "%s", deletion.Sentence)
 	}
-	if unmanaged := c.unmanagedRoles(h.PreviousName); d.PreviousName != "" && len(unmanaged) > 0 {
-		c.warnf("%s: these PKI roles were not created by omen and keep their old names: %s", h.Name, strings.Join(unmanaged, ", "))
+	if unmanaged := p.unmanagedRoles(from); p.previousName != "" && len(unmanaged) > 0 {
+		p.warnf("%s: these PKI roles were not created by omen and keep their old names: %s", to, strings.Join(unmanaged, ", "))
 	}
 }
 
@@ -88,4 +87,12 @@ func (c *comparison) unmanagedRoles(host string) (paths []string) {
 		}
 	}
 	return slices.Sorted(slices.Values(paths))
+}
+
+// nameDuring returns the name under which the auth method knows the host in a phase.
+func (p *hostPlanner) nameDuring(phase Phase) string {
+	if phase.IsEarly() {
+		return p.name
+	}
+	return p.host.Name
 }

@@ -77,7 +77,10 @@ func (c *comparison) checkSecrets() {
 func (o *Observed) mayLoseSecret(h *fleet.Host, secret string) bool {
 	_, oldExists := o.Hosts[h.PreviousName]
 	_, newExists := o.Hosts[h.Name]
-	return oldExists && !newExists && !o.isKnownMissing(fleet.HostSecretPath(h.PreviousName, secret)) && !o.SecretExists[fleet.HostSecretPath(h.Name, secret)]
+	if !oldExists || newExists {
+		return false // the plan does not rename the host
+	}
+	return !o.isKnownMissing(fleet.HostSecretPath(h.PreviousName, secret)) && !o.SecretExists[fleet.HostSecretPath(h.Name, secret)]
 }
 
 // compareSecrets records a drift for each secret that has no value, or that the host has not

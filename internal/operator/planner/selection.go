@@ -37,8 +37,10 @@ func (o *Observed) GrantsNewClaim(f *fleet.Fleet) bool {
 func (o *Observed) heldClaims(cert fleet.Certificate) []fleet.Claim {
 	role := o.Roles[o.rolePath(cert)]
 	policy, _ := openbao.ParseRules(o.Policies[cert.Host]) // an invalid policy grants nothing
-	canLogIn := slices.Contains(o.Hosts[cert.Host].Roles, o.Role)
-	if !canLogIn || role == nil || !role.AllowBareDomains || !GrantsRole(policy, role.Path()) {
+	if !slices.Contains(o.Hosts[cert.Host].Roles, o.Role) {
+		return nil // the host cannot log in
+	}
+	if role == nil || !role.AllowBareDomains || !GrantsRole(policy, role.Path()) {
 		return nil
 	}
 	return fleet.Claims(role.Usages(), role.Names())
@@ -48,13 +50,11 @@ func (o *Observed) heldClaims(cert fleet.Certificate) []fleet.Claim {
 // another host. That includes the hosts that the plan does not cover.
 func (c *comparison) findReleasingHosts() {
 	for _, h := range c.fleet.Hosts {
-		d := &HostDiff{Host: h.Name}
+		p := c.newHostPlanner(h)
 		for _, path := range slices.Concat(c.managedRoles[h.Name], c.managedRoles[h.PreviousName]) {
-			cert, _ := c.managedCertificate(path)
-			c.releaseNames(d, cert, c.observed.Roles[path])
-		}
-		if len(d.NameReleases) > 0 {
-			c.diff.ReleasingHosts = append(c.diff.ReleasingHosts, h.Name)
+			if p.withdrawalPhase(c.observed.Roles[path]) == Release {
+				c.diff.ReleasingHosts = lists.Union(c.diff.ReleasingHosts, h.Name)
+			}
 		}
 	}
 }

@@ -18,27 +18,28 @@ import (
 //
 // If the host has this permission but the file does not list it, planUncertifiedTPM only warns. The
 // operator may have granted it with the bao CLI, and the host could not renew without it.
-func (c *comparison) planUncertifiedTPM(d *HostDiff, h *fleet.Host, record openbao.Host) {
+func (p *hostPlanner) planUncertifiedTPM() {
 	const class = string(attest.ClassUncertified)
-	path := c.observed.hostPath(h.Name)
-	allowed := record.AllowUncertifiedEK && !hasNewTPM(h, record) // replacing the TPM clears the permission
-	if !h.Uncertified {
-		if allowed && len(record.TPMIDs) > 0 {
-			c.warnf(`%s may log in without an EK certificate, but the fleet file does not say so. Add %s to its entry, or withdraw the permission: %s`,
-				h.Name, fleet.UncertifiedTPMSetting(record.TPMIDs[0]), termsafe.Command("bao", "write", path, "allow_uncertified_ek=false"))
+	path := p.observed.hostPath(p.host.Name)
+	allowed := p.record.AllowUncertifiedEK && !hasNewTPM(p.host, p.record) // replacing the TPM clears the permission
+	if !p.host.Uncertified {
+		if allowed && len(p.record.TPMIDs) > 0 {
+			p.warnf(`%s may log in without an EK certificate, but the fleet file does not say so. Add %s to its entry, or withdraw the permission: %s`,
+				p.host.Name, fleet.UncertifiedTPMSetting(p.record.TPMIDs[0]), termsafe.Command("bao", "write", path, "allow_uncertified_ek=false"))
 		}
 		return
 	}
-	roleAccepts := slices.Contains(c.observed.EKClasses, class)
+	step := p.addStep(Grant, "admit the TPM without an EK certificate")
+	roleAccepts := slices.Contains(p.observed.EKClasses, class)
 	if !roleAccepts {
-		d.addDetail("let the role %s accept TPMs without an EK certificate, only for hosts that are marked as uncertified", c.observed.Role)
-		d.addChange(openbao.Write(c.observed.AuthPath+"/role/"+c.observed.Role, openbao.Fields{"ek_classes": lists.Union(c.observed.EKClasses, class)}))
+		step.announce(aboutRecords, "let the role %s accept TPMs without an EK certificate, only for hosts that are marked as uncertified", p.observed.Role)
+		step.Requests = append(step.Requests, openbao.Write(p.observed.AuthPath+"/role/"+p.observed.Role, openbao.Fields{"ek_classes": lists.Union(p.observed.EKClasses, class)}))
 	}
 	if !allowed {
-		d.addChange(openbao.Write(path, openbao.Fields{"allow_uncertified_ek": true}))
+		step.Requests = append(step.Requests, openbao.Write(path, openbao.Fields{"allow_uncertified_ek": true}))
 	}
-	if !roleAccepts || !allowed {
-		d.addDetail("WARNING: admit this TPM without an EK certificate. Nothing proves that its key is in a TPM and cannot be copied")
+	if step.HasWork() {
+		step.announce(aboutRecords, "WARNING: admit this TPM without an EK certificate. Nothing proves that its key is in a TPM and cannot be copied")
 	}
 }
 

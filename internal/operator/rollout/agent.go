@@ -14,7 +14,6 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/util/errhint"
@@ -25,7 +24,7 @@ import (
 // prepare upgrades omen-agent on a machine if needed. If the machine is going to join or renew,
 // prepare also reads and checks the identity of its TPM.
 func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
-	runsJoin := d.RunsJoin || len(d.Renewals) > 0
+	runsJoin := d.RunsJoin() || d.Steps.Has(planner.Renew)
 	if runsJoin || d.Upgrade != nil {
 		if err := a.checkNamespace(bao.Context(), h, d, r); err != nil {
 			return err
@@ -33,10 +32,11 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDif
 	}
 	if d.Upgrade != nil {
 		from, err := a.Runner.Upgrade(bao.Context(), h, slices.Contains(a.Options.NamedHosts, h.Name))
-		if err != nil && (!runsJoin || !errors.Is(err, remote.ErrNoAgent)) {
+		switch {
+		case runsJoin && errors.Is(err, remote.ErrNoAgent): // Identify installs the package
+		case err != nil:
 			return err
-		}
-		if from != "" {
+		case from != "":
 			r.Upgraded = &planner.Upgrade{From: from, To: d.Upgrade.To}
 		}
 	}
@@ -72,40 +72,14 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 	return err
 }
 
-// runAgent makes omen-agent on a machine join, renew or send a report, as the diff requires. The
-// host's roles and policy must already be in OpenBao.
-func (a *applier) runAgent(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
-	switch {
-	case d.New && h.TPM == "":
+// join runs the join command. The host's PKI roles and policy must already be in OpenBao.
+func (a *applier) join(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
+	if d.New && h.TPM == "" {
 		r.Served, err = a.enrol(bao, h, d, r.TPM)
-	case d.RunsJoin || len(d.Renewals) > 0:
+	} else {
 		r.Served, err = a.rejoin(bao, h, d, r)
-	default:
-		// Ignore the error, because old agents cannot send reports. The final comparison lists the
-		// hosts whose state is unknown.
-		_ = a.Runner.Report(bao.Context(), h)
 	}
-	if err != nil {
-		explainEKRefusal(bao, r.identity, err)
-		return err
-	}
-	if d.ActivatesBoot {
-		if err := a.activateBoot(bao, h, d, r); err != nil {
-			return err
-		}
-	}
-	if err := checkSuccessors(d, r.Served); err != nil {
-		return err
-	}
-	if d.RunsJoin {
-		bao.Apply(d.AfterJoin)
-	}
-	// After a rename to another directory, the service may still depend on the old certificate.
-	isKept := slices.ContainsFunc(r.Served, func(c remote.InstalledCertificate) bool { return c.KeptReason != "" })
-	if isKept && slices.ContainsFunc(r.Served, isNotWorking) {
-		return bao.Err()
-	}
-	_, err = plan.ApplyAll(bao, d.Retirements...)
+	explainEKRefusal(bao, r.identity, err)
 	return err
 }
 

@@ -4,12 +4,9 @@ package rollout
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -64,44 +61,6 @@ type Progress struct {
 	Total    int           // number of hosts in the plan
 }
 
-// Result is the outcome of [Apply] for one host.
-type Result struct {
-	Host   string                        `json:"host"`
-	TPM    attest.TPMID                  `json:"tpm_id,omitempty"`
-	Served []remote.InstalledCertificate `json:"served,omitempty"`
-	// ManualJoinArgs are the arguments of the join command that the operator must run on the host.
-	ManualJoinArgs []string         `json:"joins,omitempty"`
-	Upgraded       *planner.Upgrade `json:"upgraded,omitempty"`
-	Boot           []string         `json:"boot,omitempty"` // describes a boot policy that took effect after a login
-	Notes          []string         `json:"notes,omitempty"`
-	// RenewalPending is set if the host's names have changed in OpenBao, but the host has not
-	// renewed its certificates yet.
-	RenewalPending bool     `json:"later,omitempty"`
-	SSHError       string   `json:"not_reached,omitempty"` // reason why the host could not join over SSH
-	InEffect       []string `json:"in_effect,omitempty"`   // withdrawals that hold although the host was not updated
-	SkippedChanges []string `json:"left,omitempty"`        // OpenBao requests that were planned but not applied
-	Error          string   `json:"error,omitempty"`
-	Err            error    `json:"-"`
-
-	HeldBack bool             `json:"held_back,omitempty"` // whether omen has skipped the host, so that it keeps serving a moved name
-	identity *remote.Identity // nil if the machine's TPM was not queried
-}
-
-// Error is returned when a rollout has failed for at least one host.
-type Error struct {
-	Total  int      // number of hosts that the plan covered
-	Hosts  []string // sorted names of the hosts that failed
-	Errors []error
-}
-
-// Error returns a summary that names the failed hosts. The causes are in each host's [Result].
-func (e *Error) Error() string {
-	return fmt.Sprintf("apply failed on %d of %s: %s", len(e.Errors), termsafe.Count(e.Total, "host"), strings.Join(e.Hosts, ", "))
-}
-
-// Unwrap returns the errors of the failed hosts.
-func (e *Error) Unwrap() []error { return e.Errors }
-
 // Apply plans the changes that make OpenBao match a fleet file. The plan also runs the necessary
 // joins and renewals over SSH. Apply never removes a host, and a failure on one host does not stop
 // the other hosts, except for Keylime agents that depend on it.
@@ -127,7 +86,10 @@ func Preview(bao *openbao.Client, r Rollout) (p *plan.Plan, diff, differences *p
 func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *planner.Diff) *plan.Plan {
 	p := &plan.Plan{Bao: bao, Lock: &observed.Lock, LockTTL: 5 * time.Minute}
 	planned := plan.ShellCommands(diff.Changes())
-	if p.Err() != nil || diff.Empty() && len(diff.Migrations()) == 0 {
+	if p.Err() != nil {
+		return p
+	}
+	if diff.Empty() && len(diff.Migrations) == 0 {
 		return p
 	}
 	checkPlugin(bao, diff)
@@ -139,6 +101,9 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 			d.SSH = target.String()
 		}
 		step.Script = append(step.Script, termsafe.Line("# omen apply then runs the "+describeTask(d)+" on "+d.Host+" ("+d.SSH+")"))
+		for _, retirement := range d.Steps.In(planner.Retire) {
+			step.Script = append(step.Script, termsafe.Line("# once that has worked: "+retirement.Sentence))
+		}
 	}
 	step.Action = func(bao *openbao.Client) error {
 		// Compare again under the lock, because changes made with the bao CLI do not take the lock.
@@ -151,9 +116,9 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 
 func describeTask(d *planner.HostDiff) string {
 	switch {
-	case d.RunsJoin:
+	case d.RunsJoin():
 		return "join"
-	case len(d.Renewals) > 0:
+	case d.Steps.Has(planner.Renew):
 		return "renewal"
 	case d.Upgrade == nil:
 		return "check"

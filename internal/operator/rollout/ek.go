@@ -33,7 +33,9 @@ func (e *DownloadNeededError) Error() string {
 // the TPM, the machine is set up to log in without a certificate. Otherwise prepareEK installs the
 // certificate from the vendor, or returns an error.
 func (a *applier) prepareEK(bao *openbao.Client, h *fleet.Host, record openbao.Host, identity *remote.Identity) error {
-	admitted := h.Uncertified && h.TPM == identity.TPM || record.AllowUncertifiedEK && slices.Contains(record.TPMIDs, identity.TPM)
+	admittedByFile := h.Uncertified && h.TPM == identity.TPM
+	admittedByRecord := record.AllowUncertifiedEK && slices.Contains(record.TPMIDs, identity.TPM)
+	admitted := admittedByFile || admittedByRecord
 	switch {
 	case !identity.Uncertified(), admitted && !identity.CertificateMissing:
 		return nil
@@ -131,7 +133,10 @@ func trustedVendors(bao *openbao.Client) (*verify.Roots, error) {
 func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error) {
 	const refusalPrefix = "refused: " + string(attest.RuleEKCertificate)
 	remoteErr, ok := errors.AsType[*remote.Error](err)
-	if !ok || !strings.Contains(remoteErr.Message, refusalPrefix) || identity == nil || identity.EKCertificate == nil {
+	if !ok || !strings.Contains(remoteErr.Message, refusalPrefix) {
+		return
+	}
+	if identity == nil || identity.EKCertificate == nil {
 		return
 	}
 	roots, err := trustedVendors(bao.Child())

@@ -105,11 +105,19 @@ func (a *applier) admit(bao *openbao.Client, host string, id attest.TPMID) (undo
 		return undoRecord, nil
 	}
 	err = child.Err()
-	if err == nil || !openbao.IsDenied(err) && !strings.Contains(err.Error(), "way_in=pending") {
+	if !forbidsApprovals(err) {
 		return []openbao.Change{openbao.Delete(approve.Path)}, err
 	}
 	// OpenBao rejects this write if the TPM is banned. So undoRecord, which also deletes the TPM's
 	// ban, cannot lift a ban that existed before.
 	bao.Apply(a.observed.Enrol(host, id))
 	return undoRecord, bao.Err()
+}
+
+// forbidsApprovals reports whether err means that the token or the login role allows no approvals.
+func forbidsApprovals(err error) bool {
+	if err == nil {
+		return false
+	}
+	return openbao.IsDenied(err) || strings.Contains(err.Error(), "way_in=pending")
 }

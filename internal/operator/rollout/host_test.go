@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -98,14 +99,39 @@ func newTestRun(t *testing.T) *testRun {
 	observed.Hosts["web"] = openbao.Host{TPMIDs: []attest.TPMID{webTPM}, AKName: "00"}
 	r.applier = &applier{Rollout: Rollout{Fleet: file, Runner: r, OnResult: func(*Result) {}}, observed: observed, joinCommand: []string{"join"}}
 	r.host = file.Hosts[0]
-	r.diff = &planner.HostDiff{
-		Host: "web", SSH: "root@web", RunsJoin: true,
-		Changes:       []openbao.Change{openbao.Write("grant", nil)},
-		AfterJoin:     openbao.Write("joined", nil),
-		AttestChanges: []openbao.Change{openbao.Write("attest", nil)},
-	}
+	r.diff = &planner.HostDiff{Host: "web", SSH: "root@web", Steps: planner.Steps{
+		writeStep(planner.Attest, "attest"),
+		writeStep(planner.Confirm, "joined"),
+		writeStep(planner.Grant, "grant"),
+		{Phase: planner.Deliver, Action: planner.Join, Sentence: "join"},
+		{Phase: planner.Prepare, Action: planner.PrepareMachine},
+	}}
 	r.all = &planner.Diff{Hosts: []*planner.HostDiff{r.diff}}
 	return r
+}
+
+func writeStep(phase planner.Phase, path string) *planner.Step {
+	return &planner.Step{Phase: phase, Sentence: path, Requests: []openbao.Change{openbao.Write(path, nil)}}
+}
+
+func (r *testRun) add(steps ...*planner.Step) { r.diff.Steps = append(r.diff.Steps, steps...) }
+
+func (r *testRun) drop(phases ...planner.Phase) {
+	r.diff.Steps = slices.DeleteFunc(r.diff.Steps, func(s *planner.Step) bool { return slices.Contains(phases, s.Phase) })
+}
+
+func (r *testRun) replaceJoin(action planner.Action) {
+	r.drop(planner.Deliver, planner.Confirm)
+	r.add(&planner.Step{Phase: planner.Deliver, Action: action})
+}
+
+func withoutSSH(r *testRun) {
+	r.diff.SSH = ""
+	r.drop(planner.Prepare, planner.Deliver, planner.Confirm)
+}
+
+func retireRole(r *testRun) {
+	r.add(&planner.Step{Phase: planner.Retire, Sentence: "retire", Requests: []openbao.Change{openbao.Delete("old-role")}})
 }
 
 type hostCases map[string]struct {
@@ -124,7 +150,7 @@ func (cases hostCases) run(t *testing.T, common ...func(*testRun)) {
 			if tc.change != nil {
 				tc.change(r)
 			}
-			err := r.applier.applyHost(r.Client, r.diff, new(Result))
+			err := r.applier.applyHost(r.Client, r.diff, newResult(r.diff))
 			baostub.CheckText(t, fmt.Sprintf("%s\n%s\n%v", strings.Join(r.commands, ""), r.Written(), err), tc.want, tc.unwanted)
 		})
 	}
@@ -139,8 +165,8 @@ func TestApplyHostStopsAtFirstFailure(t *testing.T) {
 		"grant fails":                    {change: func(r *testRun) { r.Set("PUT grant", baostub.Broken()) }, want: "storage failed", unwanted: "[join]"},
 		"join fails":                     {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "PUT joined"},
 		"no attestation after a failure": {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "PUT attest"},
-		"no SSH":                         {change: func(r *testRun) { r.diff.SSH = "" }, want: "PUT grant", unwanted: "["},
-		"no join":                        {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "[report]", unwanted: "PUT joined"},
+		"no SSH":                         {change: withoutSSH, want: "PUT grant", unwanted: "["},
+		"no join":                        {change: func(r *testRun) { r.replaceJoin(planner.Report) }, want: "[report]", unwanted: "PUT joined"},
 		"SSH is optional":                {change: func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, want: "PUT joined", unwanted: "[join]"},
 		"SSH is required": {change: func(r *testRun) {
 			r.failures["identify"] = remote.ErrManualJoin
@@ -154,10 +180,9 @@ func TestApplyHostStopsAtFirstFailure(t *testing.T) {
 		"old role stays without SSH": {change: func(r *testRun) { r.failures["identify"] = remote.ErrManualJoin }, want: "PUT joined", unwanted: "old-role"},
 		"failed host gains no names": {change: func(r *testRun) {
 			r.fail("identify")
-			r.diff.Removals = []string{"apache"}
 			r.diff.AddedNames = []planner.CertificateNames{{}}
 		}, want: "identify failed", unwanted: "PUT"},
-	}.run(t, func(r *testRun) { r.diff.Retirements = []openbao.Change{openbao.Delete("old-role")} })
+	}.run(t, retireRole)
 }
 
 func TestApplyHostChecksTPM(t *testing.T) {
@@ -170,7 +195,7 @@ func TestApplyHostChecksTPM(t *testing.T) {
 		}, want: "lists a different one", unwanted: "PUT"},
 		"TPM of another host": {change: func(r *testRun) { r.applier.observed.Hosts["db"] = openbao.Host{TPMIDs: []attest.TPMID{"other"}} }, want: "same TPM as host db", unwanted: "PUT"},
 		"renewal": {change: func(r *testRun) {
-			r.diff.RunsJoin = false
+			r.replaceJoin(planner.Renew)
 			r.diff.Renewals = []string{"nginx"}
 		}, want: "enrolled with a different one", unwanted: "[join]"},
 	}.run(t, func(r *testRun) { r.identity.TPM = "other" })
@@ -181,15 +206,15 @@ func TestApplyHostUpgradesBeforeJoining(t *testing.T) {
 		"upgrade":       {want: "[upgrade][identify][join]"},
 		"named host":    {change: nameHost, want: "[replace]"},
 		"upgrade fails": {change: func(r *testRun) { r.fail("upgrade") }, want: "upgrade failed", unwanted: "[identify]"},
-		"no join":       {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "[upgrade][report]"},
+		"no join":       {change: func(r *testRun) { r.replaceJoin(planner.Report) }, want: "[upgrade][report]"},
 		"no agent":      {change: func(r *testRun) { r.failures["upgrade"] = remote.ErrNoAgent }, want: "[join]"},
 		"no agent and no join": {change: func(r *testRun) {
 			r.failures["upgrade"] = remote.ErrNoAgent
-			r.diff.RunsJoin = false
+			r.replaceJoin(planner.Report)
 		}, want: "PUT grant", unwanted: "PUT attest"},
 		"unreachable and no join": {change: func(r *testRun) {
 			r.failures["upgrade"] = remote.ErrManualJoin
-			r.diff.RunsJoin = false
+			r.replaceJoin(planner.Report)
 		}, want: "PUT grant", unwanted: "PUT joined"},
 	}.run(t, func(r *testRun) { r.diff.Upgrade = &planner.Upgrade{To: "0.3.0"} })
 }
@@ -222,7 +247,7 @@ func TestApplyHostRenewsOnlyIfJoinDidNot(t *testing.T) {
 	hostCases{
 		"current agent":        {change: func(r *testRun) { clear(r.failures) }, want: "[join --renew=nginx]\n"},
 		"join changed nothing": {want: "[join][renew][join]"},
-		"only a renewal":       {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "[renew]"},
+		"only a renewal":       {change: func(r *testRun) { r.replaceJoin(planner.Renew) }, want: "[renew]"},
 		"join renewed":         {change: func(r *testRun) { r.alreadyJoined = false }, want: "[join]", unwanted: "[renew]"},
 		"nothing to renew":     {change: func(r *testRun) { r.diff.Renewals = nil }, want: "[report]", unwanted: "[renew]"},
 		"join fails":           {change: func(r *testRun) { r.fail("join") }, want: "join failed", unwanted: "[renew]"},
@@ -243,11 +268,11 @@ func TestApplyHostWaitsForKeylimeServer(t *testing.T) {
 	hostCases{
 		"healthy server":   {change: func(r *testRun) { r.applier.failedServer = "" }, want: "[join]"},
 		"no Keylime agent": {change: func(r *testRun) { r.host.PushAgent = false }, want: "[join]"},
-		"join":             {change: func(r *testRun) { r.diff.AttestChanges = nil }, want: "depends on server", unwanted: "PUT"},
-		"attestation":      {change: func(r *testRun) { r.diff.RunsJoin = false }, want: "depends on server", unwanted: "PUT"},
+		"join":             {change: func(r *testRun) { r.drop(planner.Attest) }, want: "depends on server", unwanted: "PUT"},
+		"attestation":      {change: func(r *testRun) { r.replaceJoin(planner.Report) }, want: "depends on server", unwanted: "PUT"},
 		"other changes": {change: func(r *testRun) {
-			r.diff.RunsJoin = false
-			r.diff.AttestChanges = nil
+			r.replaceJoin(planner.Report)
+			r.drop(planner.Attest)
 		}, want: "PUT grant"},
 	}.run(t, func(r *testRun) {
 		r.applier.failedServer = "server"
@@ -294,7 +319,7 @@ func TestApplyHostActivatesBootPolicy(t *testing.T) {
 	}
 	hostCases{
 		"pins the boot":  {want: `"pcr_digests":["new"]`, unwanted: "signed-boot"},
-		"not planned":    {change: func(r *testRun) { r.diff.ActivatesBoot = false }, want: "PUT joined", unwanted: "pcr_digests"},
+		"not planned":    {change: func(r *testRun) { r.diff.Steps = r.diff.Steps[:len(r.diff.Steps)-1] }, want: "PUT joined", unwanted: "pcr_digests"},
 		"pinned already": {change: pin, want: "PUT joined", unwanted: "pcr_digests"},
 		"new TPM": {change: func(r *testRun) {
 			pin(r)
@@ -309,7 +334,7 @@ func TestApplyHostActivatesBootPolicy(t *testing.T) {
 		}, want: `"signers"`},
 	}.run(t, func(r *testRun) {
 		r.host.Boot = fleet.BootEnforce
-		r.diff.ActivatesBoot = true
+		r.add(&planner.Step{Phase: planner.Deliver, Action: planner.ActivateBoot})
 		state := bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "new"}
 		verdict := openbao.BootVerdict{Accepted: true, State: state, Signed: new(signedboot.Facts), SignedID: "id"}
 		r.Set("auth/tpm/verdict/web", openbao.Fields{"roles": openbao.Fields{"another": openbao.Fields{}, "omen": verdict}})
@@ -320,10 +345,10 @@ func TestRunGrantsNothingAfterEarlierStepFails(t *testing.T) {
 	for failing, want := range map[string]string{"nothing": "<nil>", "release": "no names were granted", "migrate": "write migrate", "registrar": "2 of 2"} {
 		r := newTestRun(t)
 		r.applier.Fleet = mustParse(t, "[host.web]\nagent = [\"web.test\"]\n[host.server]\nregistrar = [\"server.test\"]\n")
-		r.diff.SSH = ""
-		r.diff.NameReleases = []openbao.Change{openbao.Write("release", nil)}
-		r.all.ReportRuleChanges = map[string]openbao.Change{"web": openbao.Write("migrate", nil)}
-		r.all.Hosts = append(r.all.Hosts, &planner.HostDiff{Host: "server", Changes: []openbao.Change{openbao.Write("registrar", nil)}})
+		withoutSSH(r)
+		r.add(writeStep(planner.Release, "release"))
+		r.all.Migrations = []planner.Migration{{Host: "web", Step: writeStep(planner.Migrate, "migrate")}}
+		r.all.Hosts = append(r.all.Hosts, &planner.HostDiff{Host: "server", Steps: planner.Steps{writeStep(planner.Grant, "registrar")}})
 		r.Set("PUT "+failing, baostub.Broken())
 		baostub.CheckText(t, fmt.Sprint(r.applier.run(r.Client, r.all)), want, "")
 		if strings.Contains(r.Written(), "PUT grant") != (failing == "nothing") {

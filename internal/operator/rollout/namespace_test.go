@@ -28,7 +28,7 @@ func TestApplyHostMovesNamespaceOnlyIfNamedAndForced(t *testing.T) {
 		"unreadable":     {change: func(r *testRun) { r.fail("document") }, want: "document failed", unwanted: "PUT"},
 		"same namespace": {change: func(r *testRun) { r.applier.observed.Namespace = "staging" }, want: "[join]"},
 		"renewal": {change: func(r *testRun) {
-			r.diff.RunsJoin = false
+			r.replaceJoin(planner.Renew)
 			r.diff.Renewals = []string{"nginx"}
 		}, want: refused, unwanted: "PUT"},
 	}.run(t, inStaging)

@@ -6,24 +6,12 @@ import (
 	"fmt"
 	"slices"
 
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
-
-// withdraw applies the withdrawals of all hosts. A failure stops only the host that it concerns.
-func (a *applier) withdraw(bao *openbao.Client, hosts []*planner.HostDiff) {
-	errs := openbao.ParallelMap(hosts, func(d *planner.HostDiff) error {
-		_, err := plan.ApplyAll(bao.Child(), d.Withdrawals...)
-		return err
-	})
-	a.withdrawalErrs = map[string]error{}
-	for i, d := range hosts {
-		a.withdrawalErrs[d.Host] = errs[i]
-	}
-}
 
 // applyHosts applies the changes of all hosts, in waves.
 func (a *applier) applyHosts(bao *openbao.Client, pending []*planner.HostDiff) error {
@@ -52,9 +40,10 @@ func (a *applier) nextWave(pending []*planner.HostDiff) []*planner.HostDiff {
 	isServer := func(d *planner.HostDiff) bool { return a.isKeylimeServer(d.Host) }
 	hasPendingServer := slices.ContainsFunc(pending, isServer)
 	wave := lists.Filter(pending, func(d *planner.HostDiff) bool {
-		h := a.Fleet.Find(d.Host)
-		waitsForServer := hasPendingServer && !isServer(d) && (h.Runs("agent") || h.PushAgent)
-		return !waitsForServer && !slices.ContainsFunc(d.Handovers, func(handover planner.Handover) bool {
+		if hasPendingServer && !isServer(d) && hasKeylimeAgent(a.Fleet.Find(d.Host)) {
+			return false
+		}
+		return !slices.ContainsFunc(d.Handovers, func(handover planner.Handover) bool {
 			return slices.ContainsFunc(pending, func(other *planner.HostDiff) bool { return other.Host == handover.To })
 		})
 	})
@@ -67,12 +56,12 @@ func (a *applier) nextWave(pending []*planner.HostDiff) []*planner.HostDiff {
 	return wave
 }
 
+func hasKeylimeAgent(h *fleet.Host) bool { return h.Runs("agent") || h.PushAgent }
+
 func (a *applier) isKeylimeServer(host string) bool {
 	h := a.Fleet.Find(host)
 	return h.Runs("registrar") || h.Runs("verifier")
 }
-
-func (r *Result) isUpdated() bool { return r.Err == nil && r.SSHError == "" && !r.HeldBack }
 
 // holdBack reports whether a host must stay as it is, because it serves a name that its new host does not.
 func (a *applier) holdBack(d *planner.HostDiff, r *Result) bool {

@@ -5,7 +5,7 @@ package rollout
 import (
 	"testing"
 
-	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/observed"
 )
@@ -23,7 +23,8 @@ func TestFailedSuccessorFailsHost(t *testing.T) {
 		}, want: "<nil>", unwanted: "old-role"},
 	}.run(t, failNginx, func(r *testRun) {
 		r.diff.Successors = []string{"nginx"}
-		r.diff.Retirements = []openbao.Change{openbao.Delete("old-role")}
+		retireRole(r)
+		r.add(&planner.Step{Phase: planner.Deliver, Action: planner.CheckSuccessors})
 	})
 }
 

@@ -30,12 +30,16 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline ti
 		// Poll less often if the comparison is slow, as it is for a large fleet.
 		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline))
 		mayStillSync := lists.Subtract(outOfSync, diff.Blocked...)
-		if len(mayStillSync) == 0 || delay <= 0 || bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
-			r.addJoinHints(bao.Child(), diff.Drifts)
-			return diff, outOfSync
+		if len(mayStillSync) == 0 || delay <= 0 {
+			break
+		}
+		if bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
+			break
 		}
 		diff = nil
 	}
+	r.addJoinHints(bao.Child(), diff.Drifts)
+	return diff, outOfSync
 }
 
 // addJoinHints sets the hint to the full join command for each drift that a join would fix. It

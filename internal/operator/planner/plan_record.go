@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
+)
+
+// planTPMReplacement replaces the host's TPM if the file specifies a new one, which bans the previous TPM.
+func (p *hostPlanner) planTPMReplacement() {
+	if !hasNewTPM(p.host, p.record) {
+		return
+	}
+	previous := "the previous TPM " + ShortTPMID(p.record.TPMIDs[0])
+	step := p.addStep(Grant, "ban "+previous, openbao.Write(p.observed.hostPath(p.name)+"/replace", openbao.Fields{"tpm_ids": string(p.host.TPM)}))
+	step.announce(aboutAccess, "%s", step.Sentence)
+}
+
+// hasNewTPM reports whether the host is enrolled and the file assigns it a TPM that is not in its
+// record.
+func hasNewTPM(h *fleet.Host, record openbao.Host) bool {
+	return h.TPM != "" && len(record.TPMIDs) > 0 && !slices.Contains(record.TPMIDs, h.TPM)
+}
+
+// planHostRecord creates or updates the host's record. Without a TPM ID, the join creates the record.
+func (p *hostPlanner) planHostRecord() {
+	switch {
+	case !p.isNew:
+		p.planLoginRoles()
+	case p.host.TPM != "":
+		p.addStep(Grant, "enrol the TPM", p.observed.Enrol(p.host.Name, p.host.TPM))
+	case p.forbidsSSH():
+		p.warnf("%s has no TPM ID yet and must join: %s", p.host.Name, joinHint(p.host.JoinArgs()))
+	}
+}
+
+func (p *hostPlanner) planLoginRoles() {
+	role := p.observed.Role
+	if others := lists.Subtract(p.record.Roles, role); len(others) > 0 {
+		p.warnAboutAccess("can also log in with the role %s, which stays unchanged", strings.Join(others, ", "))
+	}
+	if !slices.Contains(p.record.Roles, role) {
+		request := openbao.Write(p.observed.hostPath(p.host.Name), openbao.Fields{"roles": lists.Union(p.record.Roles, role)})
+		p.addAnnouncedStep(Grant, "allow logins with the role "+role, request)
+	}
+}
