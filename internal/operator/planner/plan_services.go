@@ -72,10 +72,28 @@ func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
 	if p.host.PushAgent && renewsKeylime {
 		step.announce(aboutServices, "restart Keylime's push agent, or start it if it is stopped")
 	}
-	if renewsAll && r != nil && len(r.Certificates) > len(profiles) {
+	switch others := p.unlistedCertificates(); {
+	case renewsAll && len(others) > 0:
 		step.announce(aboutServices, "renew the host's other certificates too, and reload or restart their services")
+	case renewsKeylime && slices.ContainsFunc(others, v.keepsInKeylimeSet):
+		step.announce(aboutServices, "renew the host's other Keylime certificates too, and restart their services")
 	}
 	describeSecretServices(step, resolved.Secrets, diff)
+}
+
+// unlistedCertificates returns the certificates that the host reports, and that the file does not list.
+func (p *hostPlanner) unlistedCertificates() []report.Certificate {
+	if p.record.Report == nil {
+		return nil
+	}
+	return lists.Filter(p.record.Report.Certificates, func(c report.Certificate) bool { return !p.listsCertificate(p.host.Name, c.Name) })
+}
+
+// keepsInKeylimeSet reports whether a certificate is one of Keylime's, and stays on the host.
+func (v visit) keepsInKeylimeSet(reported report.Certificate) bool {
+	cert, _ := program.CertificateByName(reported.Name)
+	_, isProfile := program.Find(reported.Name) // verifier-client goes with verifier
+	return cert.Keylime && isProfile && !slices.Contains(v.removals, reported.Name)
 }
 
 func describeSecretServices(step *Step, secrets []config.Secret, diff settings.Diff) {
