@@ -108,6 +108,13 @@ func mustCompare(t *testing.T, f *fleet.Fleet, observed *Observed, o Options) *D
 	t.Helper()
 	plan, err := Compare(f, observed, o)
 	must.OK(t, err)
+	for _, d := range plan.Hosts {
+		for _, step := range d.Steps.Ordered() {
+			if step.Phase.IsEarly() && (step.Sentence == "" || step.Action != NoAction) {
+				t.Errorf("an early step must have a sentence, and must not need the host: %+v", step)
+			}
+		}
+	}
 	return plan
 }
 

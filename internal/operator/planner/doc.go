@@ -8,5 +8,8 @@
 // its execution and the report after a failure all come from those lists. Compare also checks what the
 // hosts have reported, and records each mismatch as a [Drift].
 //
+// One rule decides what runs before any host is contacted: each PKI role and policy that a host can use is
+// narrowed to what the host has both now and afterwards. See narrowRole and narrowPolicy.
+//
 // The package performs no I/O. Package snapshot reads the state, and package rollout runs the steps.
 package planner

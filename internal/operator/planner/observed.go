@@ -56,6 +56,11 @@ type Observed struct {
 	// OnlyHosts names the hosts that the state was read for, and that [Compare] plans. Empty means all.
 	// Hosts is always complete.
 	OnlyHosts []string
+
+	// EarlierRoles holds the roles at [Observed.EarlierRolePaths], keyed by path. A role is nil if it does
+	// not exist, or if UnreadableRoles has an error for it.
+	EarlierRoles    map[string]*pkirole.Role
+	UnreadableRoles map[string]error
 }
 
 // NewObserved returns the state of a fleet that has no hosts.
@@ -65,6 +70,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
 		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
 		RevokedCerts: map[string]bool{}, Keylime: keylimestatus.NewAttestations(nil),
+		EarlierRoles: map[string]*pkirole.Role{}, UnreadableRoles: map[string]error{},
 	}
 }
 

@@ -57,7 +57,7 @@ func (p *hostPlanner) planAttestation(v visit, stored keylimestate.Record) {
 	case h.Attest == fleet.On && !p.getsRecord(v):
 		p.warnf(`%s cannot be added to Keylime yet. Run "omen apply" again after it has joined`, h.Name)
 	case h.Attest == fleet.On:
-		if step := p.planKeylimeSettings(stored); !step.HasWork() {
+		if step := p.planKeylimeSettings(v, stored); !step.HasWork() {
 			p.recordAttestationDrift(stored)
 		}
 	case stored.Settings == nil:
@@ -80,7 +80,7 @@ func lacksPushPolicy(h *fleet.Host, stored keylimestate.Record) bool {
 // planKeylimeSettings plans to write the host's Keylime settings if they differ from the file. It
 // also does so if the operator named the host on the command line and its agent has to be added to
 // the verifier again. Only a new policy or naming the host clears a failed attestation.
-func (p *hostPlanner) planKeylimeSettings(stored keylimestate.Record) *Step {
+func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *Step {
 	step := p.addStep(Attest, "store the Keylime settings"+keylimestatus.PolicySuffix(p.host.Policy))
 	desired := keylimestate.Settings{Policy: p.host.Policy}
 	if !p.host.PushAgent {
@@ -102,6 +102,10 @@ func (p *hostPlanner) planKeylimeSettings(stored keylimestate.Record) *Step {
 		desired.Reset = hasFailed || status.State == keylimestate.Pending || isResetRequested
 		desired.ReplacePolicy = true
 		step.announce(aboutRecords, "attest with Keylime%s from now on", keylimestatus.PolicySuffix(p.host.Policy))
+		if !p.policyNeedsHost(v, stored, desired) {
+			step.Phase = Withdraw
+			step.Effects = []string{"the Keylime settings" + keylimestatus.PolicySuffix(p.host.Policy) + ", which the tenant has to pass to the verifier"}
+		}
 	case isResetRequested:
 		desired.Reset = true
 		desired.ReplacePolicy = true
@@ -119,10 +123,25 @@ func (p *hostPlanner) planKeylimeSettings(stored keylimestate.Record) *Step {
 	if desired.Reset && hasFailed {
 		step.announce(aboutRecords, "clear the failed attestation")
 	}
-	step.Requests = []openbao.Change{openbao.Write(keylimestate.SettingsPath(p.observed.AuthPath, p.host.Name), openbao.Fields{
+	step.Requests = []openbao.Change{openbao.Write(keylimestate.SettingsPath(p.observed.AuthPath, p.nameDuring(step.Phase)), openbao.Fields{
 		"policy": desired.Policy, "address": desired.Address, "reset": desired.Reset, "replace_policy": desired.ReplacePolicy,
 	})}
 	return step
+}
+
+// policyNeedsHost reports whether a new runtime policy has to wait until the host is updated.
+func (p *hostPlanner) policyNeedsHost(v visit, stored keylimestate.Record, desired keylimestate.Settings) bool {
+	switch {
+	case v.upgrade != nil: // the policy may allow only the new package
+		return true
+	case p.isNewMachine():
+		return true
+	case stored.Settings.Address != desired.Address: // the Keylime agent must listen there first
+		return true
+	case desired.Reset && v.joins: // a reset must follow the repair
+		return true
+	}
+	return len(p.steps.In(Attest)) > 0 // a server must be exempt from quarantine first
 }
 
 // needsReset reports whether the host's attestation is stuck until the operator explicitly resets

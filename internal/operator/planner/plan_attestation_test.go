@@ -57,7 +57,10 @@ func TestAttestationResetConditions(t *testing.T) {
 		}}})
 		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
 		got := ""
-		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Hosts[0].Steps.In(Attest).Requests() {
+		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Changes() {
+			if change.Path != "auth/tpm/host/auth/keylime" {
+				continue
+			}
 			got = string(change.Verb)
 			if change.Data["reset"] == true {
 				got = "reset"

@@ -5,6 +5,8 @@ package planner
 import (
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -21,6 +23,32 @@ func (c *comparison) controllerRule(h *fleet.Host) string {
 		return ""
 	}
 	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", keylimestate.Path(c.observed.AuthPath))
+}
+
+// mayPoll reports whether the present policy of h has the controller's rule.
+func (c *comparison) mayPoll(h *fleet.Host) bool {
+	return strings.Contains(c.observed.Policies[c.observed.nameOf(h)], strconv.Quote(keylimestate.Path(c.observed.AuthPath)))
+}
+
+// notePollingGap marks the step without which a new controller cannot poll Keylime. Its predecessor loses
+// that permission first.
+func (p *hostPlanner) notePollingGap(v visit, policyWrite *Step) {
+	if p.controllerRule(p.host) == "" || !slices.ContainsFunc(p.fleet.Hosts, p.isFormerController) {
+		return
+	}
+	step := policyWrite
+	if installed, _ := p.record.LastReport().Find("tenant"); v.joins && (installed.Serial == "" || p.firstJoin) {
+		step = p.steps.In(Deliver)[0]
+	}
+	step.IfNotDone = "no host polls Keylime until " + p.host.Name + " is updated, so Omen neither reports nor quarantines a host that fails attestation"
+}
+
+func (p *hostPlanner) isFormerController(h *fleet.Host) bool {
+	if h == p.host || !p.observed.Covers(h) {
+		return false
+	}
+	poll := p.observed.Keylime.Poll
+	return p.mayPoll(h) || (poll != nil && poll.By == p.observed.nameOf(h))
 }
 
 // stopsPolling reports whether the host has been reporting on Keylime, and loses that permission because
@@ -63,7 +91,8 @@ func (p *hostPlanner) planServerMark(v visit, stored keylimestate.Record) {
 	case p.observed.Keylime.Format < keylimestate.CurrentFormat:
 	case isServer == stored.Server:
 	case !isServer:
-		step := p.addStep(Attest, "end the exemption from automatic quarantine", mark(p.host.Name))
+		step := p.addStep(Withdraw, "end the exemption from automatic quarantine", mark(p.name))
+		step.Effects = []string{"the host is no longer exempt from automatic quarantine"}
 		step.announce(aboutSanctions, "%s", step.Sentence)
 	case !p.host.Runs("agent") && !p.host.PushAgent:
 	case !slices.ContainsFunc(p.fleet.Hosts, p.mayQuarantineOthers):

@@ -25,18 +25,20 @@ type hostPlanner struct {
 	isNamed      bool   // whether the operator has named the host on the command line
 	firstJoin    bool   // whether the host has never joined, or its last join is incomplete
 
+	earlierRoles []string // see [Observed.EarlierRolePaths]
+
 	steps Steps
 }
 
 func (c *comparison) newHostPlanner(h *fleet.Host) *hostPlanner {
 	record, enrolled := c.observed.RecordOf(h)
-	p := &hostPlanner{comparison: c, host: h, record: record, name: h.Name, isNew: !enrolled}
-	if _, hasCurrentName := c.observed.Hosts[h.Name]; enrolled && !hasCurrentName {
-		p.name = h.PreviousName
+	p := &hostPlanner{comparison: c, host: h, record: record, name: c.observed.nameOf(h), isNew: !enrolled}
+	if p.name != h.Name {
 		p.previousName = h.PreviousName
 	}
 	p.isNamed = slices.Contains(c.options.NamedHosts, h.Name)
 	p.firstJoin = !record.HasLoggedIn() || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
+	p.earlierRoles = c.observed.EarlierRolePaths(h)
 	return p
 }
 

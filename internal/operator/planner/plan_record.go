@@ -17,7 +17,8 @@ func (p *hostPlanner) planTPMReplacement() {
 		return
 	}
 	previous := "the previous TPM " + ShortTPMID(p.record.TPMIDs[0])
-	step := p.addStep(Grant, "ban "+previous, openbao.Write(p.observed.hostPath(p.name)+"/replace", openbao.Fields{"tpm_ids": string(p.host.TPM)}))
+	step := p.addStep(Withdraw, "ban "+previous, openbao.Write(p.observed.hostPath(p.name)+"/replace", openbao.Fields{"tpm_ids": string(p.host.TPM)}))
+	step.Effects = []string{previous + " is banned"}
 	step.announce(aboutAccess, "%s", step.Sentence)
 }
 

@@ -3,6 +3,7 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -52,6 +53,9 @@ func (p *hostPlanner) planRoles() *rolePlan {
 	for _, path := range unlisted {
 		p.planUnlistedRole(roles, p.observed.Roles[path])
 	}
+	for _, path := range p.earlierRoles {
+		p.planEarlierRole(path)
+	}
 	roles.added = p.steps.names(aboutAddedNames)
 	roles.removed = p.steps.names(aboutRemovedNames)
 	p.checkWildcardSupport(roles.added)
@@ -80,6 +84,7 @@ func (p *hostPlanner) planListedRole(roles *rolePlan, cert fleet.Certificate, ro
 
 	withdrawal, narrowed := p.narrowRole(role, cert)
 	withdrawal.announceNames(aboutRemovedNames, cert.Name, lists.Subtract(role.Names(), cert.Names...))
+	announceFields(withdrawal, cert)
 	grant.announceNames(aboutAddedNames, cert.Name, lists.Subtract(cert.Names, role.Names()...))
 
 	wanted := cert.RoleFields()
@@ -100,11 +105,10 @@ func (p *hostPlanner) planListedRole(roles *rolePlan, cert fleet.Certificate, ro
 func announceFields(step *Step, cert fleet.Certificate) {
 	for _, patch := range step.Requests {
 		for _, field := range slices.Sorted(maps.Keys(patch.Data)) {
-			switch field {
-			case "allowed_domains", "allowed_ip_sans_cidr", "allow_ip_sans", "max_ttl", pkirole.TTLMarker:
-			case "ttl":
+			switch {
+			case field == "ttl":
 				step.announce(aboutAccess, "%s: set the certificate lifetime to %s", cert.Name, fleet.FormatLifetime(cert.TTL))
-			default:
+			case !isNameField(field) && !isLifetimeField(field):
 				step.announce(aboutAccess, "%s: set %s to %v in the PKI role", cert.Name, field, patch.Data[field])
 			}
 		}
@@ -126,7 +130,12 @@ func (p *hostPlanner) planUnlistedRole(roles *rolePlan, role *pkirole.Role) {
 		roles.keptPaths = append(roles.keptPaths, role.Path())
 		roles.names[cert.Name] = retained
 		roles.noteIfChanged(cert.Name, role.Names(), retained)
-		step = p.releaseNames(role)
+		if !p.losesNameToAnotherHost(role) {
+			return
+		}
+		wanted := fleet.Certificate{Certificate: cert, Names: retained, TTL: cmp.Or(role.MaxLifetime(), p.host.TTL)}
+		step, _ = p.narrowRole(role, wanted)
+		announceFields(step, wanted)
 	case isRenamed:
 		roles.replacedPaths = append(roles.replacedPaths, role.Path())
 		roles.successors[cert.Name] = successor.Name

@@ -79,7 +79,7 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 			record := o.Hosts["a"]
 			record.HasBootSigners = new(true)
 			o.Hosts["a"] = record
-		}, want: "first []", unwanted: "signed-boot"},
+		}, want: "first [bao write auth/tpm/host/a/replace", unwanted: "signed-boot"},
 		"boot policy": {before: plain, after: plain + alarm + "boot = 'enforce'", change: func(o *Observed) {
 			o.LastBoots["a"] = &openbao.BootVerdict{State: bootpolicy.State{Bank: "sha256", PCRs: []int{0}, PCRDigest: "pin"}}
 		}, want: "first [bao write auth/tpm/host/a pcr_digests=pin]", unwanted: "renew"},

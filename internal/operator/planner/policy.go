@@ -29,15 +29,21 @@ func (p *hostPlanner) planPolicy(v visit, roles *rolePlan, grants grantPlan) {
 		return
 	}
 	retirement := p.addStep(Retire, "remove the old PKI roles from the host's policy")
-	grant := p.planPolicyWrite(v, roles, policy)
+	narrowed := p.narrowPolicy(policy, grants)
+	grant := p.planPolicyWrite(v, roles, policy, narrowed)
+	p.notePollingGap(v, grant)
 	for _, e := range grants.gained() {
 		grant.announce(aboutAccess, "grant permission to %s", describeGrant(e))
 	}
-	p.withdrawGrants(grants)
-	p.describeEarlierMounts(v, grant, retirement)
+	withdrawal := p.planPolicyWithdrawal(narrowed, grants)
+	p.describeEarlierMounts(v, withdrawal, retirement)
 	p.warnAboutOtherRules(p.withoutEarlierMounts(policy.complete), policy.managed)
 	if p.correctsPolicy(policy, roles, grants) {
-		grant.announce(aboutRecords, "correct the policy %s", attest.HostPolicy(p.host.Name))
+		correction := grant
+		if withdrawal.HasWork() {
+			correction = withdrawal
+		}
+		correction.announce(aboutRecords, "correct the policy %s", attest.HostPolicy(p.host.Name))
 	}
 	if !v.joins {
 		return
@@ -53,10 +59,13 @@ func (p *hostPlanner) writePolicy(roles *rolePlan, text string) openbao.Change {
 	return policyChange(p.host.Name, roles.withOrderMarker(text))
 }
 
-// planPolicyWrite adds the step that writes the new policy. The step has no request if the stored policy is
-// up to date, or needs only a migration.
-func (p *hostPlanner) planPolicyWrite(v visit, roles *rolePlan, policy renderedPolicy) *Step {
+// planPolicyWrite adds the step that writes the new policy. The step has no request if the narrowed policy
+// is up to date, or needs only a migration.
+func (p *hostPlanner) planPolicyWrite(v visit, roles *rolePlan, policy renderedPolicy, narrowed string) *Step {
 	stored := p.observed.Policies[p.host.Name]
+	if p.previousName == "" && narrowed != p.basePolicy() {
+		stored = withMarkersOf(stored, narrowed)
+	}
 	unordered := strings.Replace(stored, orderMarker, "", 1)
 	marker := ""
 	if strings.HasPrefix(unordered, joiningMarker) || p.startsJoin(v) {
@@ -75,7 +84,7 @@ func (p *hostPlanner) planPolicyWrite(v visit, roles *rolePlan, policy renderedP
 		return p.addStep(Grant, "delete the host's policy", policyChange(p.host.Name, ""))
 	case policy.complete == withoutMarkers(stored):
 		return p.addStep(Grant, "", write)
-	case marker+policy.withoutReports == unordered && !v.connects && !p.stopsPolling():
+	case marker+policy.withoutReports == unordered && !v.connects:
 		p.migrate(addsReportRule, write)
 	default:
 		return p.addStep(Grant, "update the host's policy", write)
@@ -186,4 +195,15 @@ func (p *hostPlanner) basePolicy() string {
 
 func withoutMarkers(policy string) string {
 	return strings.TrimPrefix(strings.Replace(policy, orderMarker, "", 1), joiningMarker)
+}
+
+// withMarkersOf returns text with the markers that the stored policy has.
+func withMarkersOf(stored, text string) string {
+	if strings.HasPrefix(stored, joiningMarker) {
+		text = joiningMarker + text
+	}
+	if strings.Contains(stored, orderMarker) {
+		text = strings.TrimSuffix(text, "\n") + "\n" + orderMarker
+	}
+	return text
 }

@@ -11,14 +11,19 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// RecordOf returns the record of h in OpenBao. It looks up the current name first, and then the
-// previous name.
+// RecordOf returns the record of h in OpenBao, under its current or its previous name.
 func (o *Observed) RecordOf(h *fleet.Host) (record openbao.Host, enrolled bool) {
-	record, enrolled = o.Hosts[h.Name]
-	if !enrolled {
-		record, enrolled = o.Hosts[h.PreviousName]
-	}
+	record, enrolled = o.Hosts[o.nameOf(h)]
 	return record, enrolled
+}
+
+// nameOf returns the previous name of h if only that name is enrolled, and its current name otherwise.
+func (o *Observed) nameOf(h *fleet.Host) string {
+	_, hasCurrent := o.Hosts[h.Name]
+	if _, hasPrevious := o.Hosts[h.PreviousName]; hasPrevious && !hasCurrent {
+		return h.PreviousName
+	}
+	return h.Name
 }
 
 // findByPreviousName returns the host in the file whose previous name is name, or nil if there is none. That

@@ -3,6 +3,7 @@
 package planner
 
 import (
+	"cmp"
 	"slices"
 
 	"funlab.casa/omen/internal/operator/fleet"
@@ -51,8 +52,9 @@ func (o *Observed) heldClaims(cert fleet.Certificate) []fleet.Claim {
 func (c *comparison) findReleasingHosts() {
 	for _, h := range c.fleet.Hosts {
 		p := c.newHostPlanner(h)
-		for _, path := range slices.Concat(c.managedRoles[h.Name], c.managedRoles[h.PreviousName]) {
-			if p.withdrawalPhase(c.observed.Roles[path]) == Release {
+		for _, path := range slices.Concat(c.managedRoles[h.Name], c.managedRoles[h.PreviousName], p.earlierRoles) {
+			role := cmp.Or(c.observed.Roles[path], c.observed.EarlierRoles[path])
+			if role != nil && p.losesNameToAnotherHost(role) {
 				c.diff.ReleasingHosts = lists.Union(c.diff.ReleasingHosts, h.Name)
 			}
 		}

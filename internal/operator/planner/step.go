@@ -71,6 +71,8 @@ type Step struct {
 	Sentence string
 	// Effects states what holds once a step of an early phase has run.
 	Effects []string
+	// IfNotDone states what else it means for the fleet if the step fails or is skipped. It is rarely set.
+	IfNotDone string
 
 	lines []line // what the plan prints
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -59,7 +60,10 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDif
 func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err error) {
 	_, enrolled := a.observed.Hosts[name]
 	switch owner := a.observed.TPMOwners()[id]; {
-	case owner == name || id == h.TPM:
+	case id == h.TPM:
+	case a.bannedTPMs[id] != "":
+		err = errhint.Errorf(unbanHint(a.bannedTPMs[id], id, a.observed.Hosts[owner]), "%s has the TPM %s, which this apply has just banned as the previous TPM of %s", h.SSH, id, owner)
+	case owner == name:
 	case owner != "":
 		err = errhint.Errorf("check ssh and address of both hosts in the fleet file. If the host was renamed, add was = \""+owner+"\" to its table. If the old host is gone, remove it: "+termsafe.Command("omen", "remove", owner),
 			"%s has the same TPM as host %s", h.SSH, owner)
@@ -70,6 +74,15 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 			"%s has the TPM %s, but is enrolled with a different one", h.SSH, id)
 	}
 	return err
+}
+
+func unbanHint(host string, id attest.TPMID, record openbao.Host) string {
+	setting := fmt.Sprintf("tpm = %q", id)
+	if record.AllowUncertifiedEK {
+		setting = fleet.UncertifiedTPMSetting(id)
+	}
+	return "if this is the replaced machine, correct ssh or address in the fleet file. If the ban was a mistake, set " + setting + " for " + host + ", and run:\n" +
+		termsafe.Command("omen", "unban", string(id)) + "\n" + termsafe.Command("omen", "apply", host)
 }
 
 // join runs the join command. The host's PKI roles and policy must already be in OpenBao.

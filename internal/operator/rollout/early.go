@@ -3,9 +3,11 @@
 package rollout
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/util/errhint"
@@ -30,6 +32,7 @@ func (a *applier) runEarlyPhases(bao *openbao.Client, diff *planner.Diff) error 
 	if releaseErr != nil {
 		return releaseErr
 	}
+	a.recordBans(diff.Hosts)
 	var migrations []openbao.Change
 	for _, m := range diff.Migrations {
 		if r := a.results[m.Host]; r == nil || r.Err == nil {
@@ -56,6 +59,18 @@ func (a *applier) runEarlyPhase(bao *openbao.Client, d *planner.HostDiff, phase 
 		}
 	}
 	return r.Err
+}
+
+func (a *applier) recordBans(hosts []*planner.HostDiff) {
+	a.bannedTPMs = map[attest.TPMID]string{}
+	for _, d := range hosts {
+		if d.TPM == "" || a.results[d.Host].Err != nil {
+			continue
+		}
+		for _, id := range a.observed.Hosts[cmp.Or(d.PreviousName, d.Host)].TPMIDs {
+			a.bannedTPMs[id] = d.Host
+		}
+	}
 }
 
 // reportStop reports the results of a rollout that has ended before any host was contacted.

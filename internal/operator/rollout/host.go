@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
@@ -23,9 +24,10 @@ type applier struct {
 	joinCommand []string // join command without host-specific arguments
 
 	finishedHosts, totalHosts int
-	results                   map[string]*Result // keyed by host name
-	unchangedHosts            []string           // hosts of earlier waves that omen could not update
-	failedServer              string             // a host of Keylime's verifier or registrar on which this rollout has failed
+	results                   map[string]*Result      // keyed by host name
+	bannedTPMs                map[attest.TPMID]string // host name for each TPM that this rollout has replaced
+	unchangedHosts            []string                // hosts of earlier waves that omen could not update
+	failedServer              string                  // a host of Keylime's verifier or registrar on which this rollout has failed
 }
 
 func (a *applier) run(bao *openbao.Client, diff *planner.Diff) error {

@@ -70,6 +70,10 @@ func (r *Result) summarize(steps planner.Steps) {
 		for _, request := range outcome.left {
 			r.SkippedChanges = lists.Union(r.SkippedChanges, string(request.Verb)+" "+request.Path)
 		}
+		isDone := hasStarted && outcome.err == nil
+		if !isDone && step.IfNotDone != "" {
+			r.Notes = append(r.Notes, step.IfNotDone)
+		}
 		switch {
 		case step.Sentence == "":
 		case !hasStarted, outcome.isDenied(step):

@@ -56,6 +56,7 @@ func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *planner.Obser
 	if len(q.Hosts) == 0 || !q.SkipOtherRoles && o.GrantsNewClaim(file) {
 		r.fillPermissions(o, selection{names: slices.AppendSeq(namesOf(file.Hosts), maps.Keys(o.Hosts)), isFleet: true})
 	}
+	r.fillEarlierRoles(o)
 	r.fillBoots(o, entries)
 	r.fillCertificates(o)
 	r.fillSecrets(o, entries)

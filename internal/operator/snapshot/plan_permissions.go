@@ -4,12 +4,14 @@ package snapshot
 
 import (
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/pkirole"
 )
 
 func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
@@ -18,6 +20,23 @@ func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
 		o.Roles[role.Path()] = role
 	}
 	o.Policies = selected.readPolicies(r.bao)
+}
+
+// fillEarlierRoles adds the roles that hosts can still use in earlier CA mounts. The policies for operators
+// cover only the current mounts, so the plan warns about an unreadable role instead of failing.
+func (r *reader) fillEarlierRoles(o *planner.Observed) {
+	var paths []string
+	for _, entry := range r.file.Hosts {
+		paths = append(paths, o.EarlierRolePaths(entry)...)
+	}
+	roles := openbao.ParallelMap(paths, func(path string) Section[*pkirole.Role] {
+		mount, name, _ := strings.Cut(path, "/roles/")
+		return readSection(r.bao, func(bao *openbao.Client) *pkirole.Role { return bao.Role(mount, name) })
+	})
+	for i, role := range roles {
+		o.EarlierRoles[paths[i]] = role.requireIfAllowed(r.bao)
+		o.UnreadableRoles[paths[i]] = role.Err
+	}
 }
 
 // fillKeylime adds the Keylime records if the file uses Keylime. If no host sets the "attest" key, the

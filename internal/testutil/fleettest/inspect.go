@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/openbao/openbao/api/v2"
 
@@ -29,6 +31,21 @@ func (f *Fleet) CanWrite(token, path string) bool {
 		f.t.Fatal(err)
 	}
 	return err == nil || responseErr.StatusCode != http.StatusForbidden
+}
+
+// SignWith requests a certificate for name with a token, and returns when that certificate expires.
+func (f *Fleet) SignWith(token, path, name string) (time.Time, error) {
+	f.t.Helper()
+	client, err := f.client.CloneWithHeaders()
+	must.OK(f.t, err)
+	client.SetToken(token)
+	secret, err := client.Logical().WriteWithContext(f.t.Context(), path, map[string]any{"csr": newCSR(f.t, []string{name}), "ttl": "1000h"})
+	if err != nil {
+		return time.Time{}, err
+	}
+	seconds, err := strconv.ParseInt(fmt.Sprint(secret.Data["expiration"]), 10, 64)
+	must.OK(f.t, err)
+	return time.Unix(seconds, 0), nil
 }
 
 // EntityID returns the ID of the identity entity that OpenBao created when the host logged in.
