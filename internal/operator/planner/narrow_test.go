@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
@@ -94,4 +95,25 @@ func TestEarlyPhasesGrantNothing(t *testing.T) {
 		"extra usage":       {change: withField("client_flag", true), want: "client_flag=false"},
 		"any address":       {change: withField("allow_ip_sans", true), want: "allow_ip_sans=false"},
 	}.runEarly(t, withPrune, withRule(formatRule("kv/data/hosts/a/old", "read")+formatRule("kv/data/shared/old", "read")))
+}
+
+func TestRenamedProfileOfRenamedHostRenewsUntilTheJoinHasWorked(t *testing.T) {
+	observed := newObservedWithServingHost(t)
+	file := mustParse(t, serverLine+"[host.b]\nwas = 'a'\napache = 'a.test'")
+	canRenew := func() bool {
+		host := observed.nameOf(file.Hosts[0])
+		role := observed.Roles["pki_int/roles/"+host+".nginx"]
+		return role != nil && role.AllowsName("a.test") && strings.Contains(observed.Policies[host], role.Path())
+	}
+	for _, step := range mustCompare(t, file, observed, Options{Prune: true}).Hosts[0].Steps.Ordered() {
+		for _, request := range step.Requests {
+			observed.applyChange(request)
+			if canRenew() != (step.Phase < Retire) {
+				t.Errorf("the host can renew: %t, after %s", canRenew(), request)
+			}
+		}
+	}
+	if canRenew() {
+		t.Error("the old role was never retired")
+	}
 }

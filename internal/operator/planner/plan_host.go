@@ -53,7 +53,7 @@ func (c *comparison) planHost(h *fleet.Host) *HostDiff {
 	v := p.decideVisit(roles, boot, p.collectDrift(roles, grants))
 	p.planVisit(v, roles)
 	p.planPolicy(v, roles, grants)
-	p.planRename(roles)
+	p.planRename()
 	p.planHostRecord()
 	p.planBoot(v, boot)
 	p.planUncertifiedTPM()

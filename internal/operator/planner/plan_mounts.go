@@ -28,7 +28,7 @@ func (p *hostPlanner) planEarlierRole(path string) {
 		return
 	}
 	unmoved := p.unmovedNames(role)
-	if successor, isRenamed := p.successorOf(p.host, wanted.Certificate, unmoved); isRenamed && !isListed {
+	if successor, isRenamed := p.successorOf(wanted.Certificate, unmoved); isRenamed && !isListed {
 		wanted = successor
 	}
 	if p.keepsUnlistedNames() {

@@ -53,6 +53,7 @@ func (p *hostPlanner) planRoles() *rolePlan {
 	for _, path := range unlisted {
 		p.planUnlistedRole(roles, p.observed.Roles[path])
 	}
+	p.planPreviousRoles(roles)
 	for _, path := range p.earlierRoles {
 		p.planEarlierRole(path)
 	}
@@ -120,8 +121,11 @@ func (p *hostPlanner) planUnlistedRole(roles *rolePlan, role *pkirole.Role) {
 	cert, _ := p.managedCertificate(role.Path())
 	unmoved := p.unmovedNames(role)
 	retained := p.retainedNames(cert.Name, unmoved)
-	successor, isRenamed := p.successorOf(p.host, cert, unmoved)
-	if isRenamed && p.isBeingAdded(p.host, successor) {
+	successor, isRenamed := p.successorOf(cert, unmoved)
+	if p.previousName != "" {
+		isRenamed = false // another host has left this role behind
+	}
+	if isRenamed && p.isBeingAdded(successor) {
 		roles.newSuccessors = lists.Union(roles.newSuccessors, successor.Name)
 	}
 	var step *Step
@@ -137,15 +141,21 @@ func (p *hostPlanner) planUnlistedRole(roles *rolePlan, role *pkirole.Role) {
 		step, _ = p.narrowRole(role, wanted)
 		announceFields(step, wanted)
 	case isRenamed:
-		roles.replacedPaths = append(roles.replacedPaths, role.Path())
-		roles.successors[cert.Name] = successor.Name
 		p.narrowRole(role, successor)
-		step = p.addStep(Retire, "delete the PKI role for "+cert.Name, openbao.Delete(role.Path()))
-		step.announce(aboutAccess, "%s: keep its PKI role until the host uses %s", cert.Name, successor.Name)
+		step = p.retireRole(roles, role.Path(), cert.Name, successor.Name)
 	default:
 		step = p.deleteRole(role)
 	}
 	step.announceNames(aboutRemovedNames, cert.Name, lists.Subtract(role.Names(), retained...))
+}
+
+// retireRole keeps the role of a renamed profile until the host uses the successor.
+func (p *hostPlanner) retireRole(roles *rolePlan, path, certificate, successor string) *Step {
+	roles.replacedPaths = append(roles.replacedPaths, path)
+	roles.successors[certificate] = successor
+	step := p.addStep(Retire, "delete the PKI role for "+certificate, openbao.Delete(path))
+	step.announce(aboutAccess, "%s: keep its PKI role until the host uses %s", certificate, successor)
+	return step
 }
 
 // keepsUnlistedNames reports whether the host keeps names that the file no longer lists.
@@ -194,5 +204,5 @@ func (p *hostPlanner) listedCertificate(role *pkirole.Role) (_ fleet.Certificate
 		}
 	}
 	cert, _ := program.CertificateByName(role.Program())
-	return fleet.Certificate{Certificate: cert, TTL: p.host.TTL}, false
+	return fleet.Certificate{Certificate: cert, Host: p.host.Name, TTL: p.host.TTL}, false
 }

@@ -15,9 +15,9 @@ import (
 )
 
 // isBeingAdded reports whether the host lacks a certificate, or may have got it in an apply that has failed.
-func (c *comparison) isBeingAdded(h *fleet.Host, cert fleet.Certificate) bool {
-	reported, _ := c.observed.Hosts[h.Name].LastReport().Find(cert.Name)
-	return reported.Serial == "" || strings.HasPrefix(c.observed.Policies[h.Name], joiningMarker)
+func (p *hostPlanner) isBeingAdded(cert fleet.Certificate) bool {
+	reported, _ := p.record.LastReport().Find(cert.Name)
+	return reported.Serial == "" || strings.HasPrefix(p.observed.Policies[p.host.Name], joiningMarker)
 }
 
 // repairs returns the certificates of failed services. Renewing them corrects the owners of their keys, and
@@ -60,13 +60,13 @@ func coversName(names []string, name string) bool {
 
 // successorOf returns the certificate that takes over names of an unlisted certificate, and that the host
 // does not use yet, as after a profile was renamed.
-func (c *comparison) successorOf(h *fleet.Host, old program.Certificate, names []string) (fleet.Certificate, bool) {
-	r := c.observed.Hosts[h.Name].LastReport()
+func (p *hostPlanner) successorOf(old program.Certificate, names []string) (fleet.Certificate, bool) {
+	r := p.record.LastReport()
 	_, isConfigured := r.Find(old.Name)
 	if !isConfigured || r.Document == "" || old.Keylime {
 		return fleet.Certificate{}, false
 	}
-	for _, cert := range h.Certificates() {
+	for _, cert := range p.host.Certificates() {
 		reported, _ := r.Find(cert.Name)
 		sharesName := len(lists.Subtract(names, cert.Names...)) < len(names)
 		isPending := reported.Serial == "" || reported.State == report.NotServed || condition.ObservedState(reported, r).IsFault()

@@ -49,8 +49,11 @@ func (p *hostPlanner) planPolicy(v visit, roles *rolePlan, grants grantPlan) {
 		return
 	}
 	p.addStep(Confirm, "", p.writePolicy(roles, policy.complete))
-	final := withoutRules(p.withoutEarlierMounts(policy.complete), pkiRoleRules(roles.replacedPaths...))
-	if p.options.Prune && final != policy.complete {
+	final := withoutRules(policy.complete, pkiRoleRules(roles.replacedPaths...))
+	if p.options.Prune {
+		final = p.withoutEarlierMounts(final)
+	}
+	if final != policy.complete {
 		retirement.Requests = []openbao.Change{p.writePolicy(roles, final)}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -49,9 +50,34 @@ func (p *hostPlanner) previousNames(cert fleet.Certificate) []string {
 	return nil
 }
 
+// planPreviousRoles narrows the PKI roles of the host's previous name, which it uses until it is renamed.
+func (p *hostPlanner) planPreviousRoles(roles *rolePlan) {
+	if p.findByPreviousName(p.host.PreviousName) == nil {
+		return
+	}
+	for _, path := range slices.Sorted(slices.Values(p.managedRoles[p.host.PreviousName])) {
+		role := p.observed.Roles[path]
+		wanted, isListed := p.listedCertificate(role)
+		if isListed || p.previousName == "" {
+			p.narrowRole(role, wanted)
+			continue
+		}
+		// If the profile is renamed too, the host needs its role under both host names.
+		if successor, isRenamed := p.successorOf(wanted.Certificate, p.unmovedNames(role)); isRenamed {
+			wanted.Names = lists.Filter(role.Names(), func(name string) bool { return slices.Contains(successor.Names, name) })
+			wanted.TTL = successor.TTL
+			copyPath := p.observed.rolePath(wanted)
+			p.addStep(Grant, "create the PKI role for "+wanted.Name, openbao.Write(copyPath, wanted.RoleFields()))
+			p.retireRole(roles, copyPath, wanted.Name, successor.Name)
+		}
+		withdrawal, _ := p.narrowRole(role, wanted)
+		withdrawal.announceNames(aboutRemovedNames, wanted.Name, role.Names())
+	}
+}
+
 // planRename renames the host record, from when on the host uses the PKI roles and the policy of its new
 // name. It then deletes those of the previous name, including any that an interrupted run left behind.
-func (p *hostPlanner) planRename(roles *rolePlan) {
+func (p *hostPlanner) planRename() {
 	from, to := p.host.PreviousName, p.host.Name
 	switch {
 	case from == "":
@@ -64,12 +90,6 @@ func (p *hostPlanner) planRename(roles *rolePlan) {
 	}
 	deletion := p.addStep(Grant, "delete the leftover PKI roles and policy of "+from)
 	for _, path := range slices.Sorted(slices.Values(p.managedRoles[from])) {
-		role := p.observed.Roles[path]
-		wanted, _ := p.listedCertificate(role)
-		withdrawal, _ := p.narrowRole(role, wanted)
-		if p.previousName != "" && roles.names[wanted.Name] == nil {
-			withdrawal.announceNames(aboutRemovedNames, wanted.Name, role.Names())
-		}
 		deletion.Requests = append(deletion.Requests, openbao.Delete(path))
 	}
 	if p.observed.Policies[from] != "" {
