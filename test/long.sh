@@ -37,6 +37,7 @@ build_releases() {
 	test/setup/released-packages.sh 9b9d1d4
 	test/setup/released-packages.sh bc4543dd
 	test/setup/released-packages.sh ae121921
+	test/setup/released-packages.sh 7df3ca72
 }
 
 # prepare PART builds what the part's tests cannot download from their private networks.

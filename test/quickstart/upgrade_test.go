@@ -21,6 +21,7 @@ const (
 	secondRelease = "9b9d1d4"
 	thirdRelease  = "bc4543dd"
 	fourthRelease = "ae121921"
+	fifthRelease  = "7df3ca72"
 )
 
 // releasedFleet is a server and one host that were set up with the packages of a released commit.
@@ -36,7 +37,7 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	var binds []string
-	for _, release := range []string{firstRelease, secondRelease, thirdRelease, fourthRelease} {
+	for _, release := range []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease} {
 		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		dir, err := build.Output()
@@ -155,6 +156,32 @@ func TestUnchangedFleetFileRenewsNothing(t *testing.T) {
 	before := f.web.nginxState()
 	f.install(".")
 	for _, command := range []string{"init", "apply", "apply web3", "apply --package omen-agent_*.deb", "apply --prune", "apply web3"} {
+		output := f.bao.mustRun("omen " + command + " --yes")
+		if after := f.web.nginxState(); after != before {
+			t.Fatalf("omen %s changed nginx from\n%s\nto\n%s\n%s", command, before, after, output)
+		}
+	}
+}
+
+func TestUpgradeWithUnchangedFilePlansNothing(t *testing.T) {
+	f := newReleasedFleet(t, fifthRelease)
+	f.bao.WriteFile("/root/fleet.toml", `server = "https://bao.example.test:8200"
+[host.web3]
+ttl = "7d"
+nginx = {names = ["web3.example.test", "*.apps.example.test", "192.0.2.3"], service.action = "restart"}
+tls-client = "client.example.test"
+secrets = "backup"
+alarm.command = ["/bin/true"]
+`)
+	f.bao.waitForMessage("bao secrets enable -path=kv kv-v2; bao kv put kv/shared/backup key=value", "created_time")
+	f.bao.mustRun("omen apply --yes --wait 2m")
+	before := f.web.nginxState()
+	f.install(".")
+	for _, command := range []string{"apply", "init", "apply --prune", "apply --package omen-agent_*.deb", "apply web3"} {
+		f.bao.runAndMatch("0", "omen plan --strict --prune", "^nothing to do: OpenBao matches")
+		if commands := f.bao.mustRun("omen plan --prune --commands"); strings.Contains(commands, "bao ") {
+			t.Fatalf("the plan before omen %s has requests:\n%s", command, commands)
+		}
 		output := f.bao.mustRun("omen " + command + " --yes")
 		if after := f.web.nginxState(); after != before {
 			t.Fatalf("omen %s changed nginx from\n%s\nto\n%s\n%s", command, before, after, output)
