@@ -16,6 +16,7 @@ import (
 	file "funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -86,7 +87,7 @@ func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *ope
 	}
 	plan, _ := rollout.Apply(bao, job)
 	bao.Fail(plan.Execute())
-	roots := file.RootDigests(bao.Document(digest))
+	roots := planner.RootDigests(bao.Document(digest))
 	openbao.ParallelMap(job.Fleet.Hosts, func(h *file.Host) bool {
 		serial, _ := bao.Apply(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)
 		hostReport := newReport(digest, serial)
