@@ -6,84 +6,18 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
-	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
-
-// prepare upgrades omen-agent on a machine if needed. If the machine is going to join or renew,
-// prepare also reads and checks the identity of its TPM.
-func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
-	runsJoin := d.RunsJoin() || d.Steps.Has(planner.Renew)
-	if runsJoin || d.Upgrade != nil {
-		if err := a.checkNamespace(bao.Context(), h, d, r); err != nil {
-			return err
-		}
-	}
-	if d.Upgrade != nil {
-		from, err := a.Runner.Upgrade(bao.Context(), h, slices.Contains(a.Options.NamedHosts, h.Name))
-		switch {
-		case runsJoin && errors.Is(err, remote.ErrNoAgent): // Identify installs the package
-		case err != nil:
-			return err
-		case from != "":
-			r.Upgraded = &planner.Upgrade{From: from, To: d.Upgrade.To}
-		}
-	}
-	if !runsJoin {
-		return nil
-	}
-	if r.identity, err = a.Runner.Identify(bao.Context(), h); err != nil {
-		return err
-	}
-	r.TPM = r.identity.TPM
-	name := cmp.Or(d.PreviousName, h.Name)
-	if err := a.checkTPM(h, name, r.TPM); err != nil {
-		return err
-	}
-	return a.prepareEK(bao, h, a.observed.Hosts[name], r.identity)
-}
-
-// checkTPM checks a machine's TPM ID against the fleet file and against the host records in
-// OpenBao.
-func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err error) {
-	_, enrolled := a.observed.Hosts[name]
-	switch owner := a.observed.TPMOwners()[id]; {
-	case id == h.TPM:
-	case a.bannedTPMs[id] != "":
-		err = errhint.Errorf(unbanHint(a.bannedTPMs[id], id, a.observed.Hosts[owner]), "%s has the TPM %s, which this apply has just banned as the previous TPM of %s", h.SSH, id, owner)
-	case owner == name:
-	case owner != "":
-		err = errhint.Errorf("check ssh and address of both hosts in the fleet file. If the host was renamed, add was = \""+owner+"\" to its table. If the old host is gone, remove it: "+termsafe.Command("omen", "remove", owner),
-			"%s has the same TPM as host %s", h.SSH, owner)
-	case h.TPM != "":
-		err = errhint.Errorf("correct tpm, ssh or address in the fleet file", "%s has the TPM %s, but the fleet file lists a different one", h.SSH, id)
-	case enrolled:
-		err = errhint.Errorf("if its TPM or motherboard was replaced, run: "+termsafe.Command("omen", "replace-tpm", name, string(id)),
-			"%s has the TPM %s, but is enrolled with a different one", h.SSH, id)
-	}
-	return err
-}
-
-func unbanHint(host string, id attest.TPMID, record openbao.Host) string {
-	setting := fmt.Sprintf("tpm = %q", id)
-	if record.AllowUncertifiedEK {
-		setting = fleet.UncertifiedTPMSetting(id)
-	}
-	return "if this is the replaced machine, correct ssh or address in the fleet file. If the ban was a mistake, set " + setting + " for " + host + ", and run:\n" +
-		termsafe.Command("omen", "unban", string(id)) + "\n" + termsafe.Command("omen", "apply", host)
-}
 
 // join runs the join command. The host's PKI roles and policy must already be in OpenBao.
 func (a *applier) join(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
