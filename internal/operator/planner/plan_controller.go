@@ -40,7 +40,7 @@ func (p *hostPlanner) notePollingGap(v visit, policyWrite *Step) {
 	if installed, _ := p.record.LastReport().Find("tenant"); v.joins && (installed.Serial == "" || p.firstJoin) {
 		step = p.steps.In(Deliver)[0]
 	}
-	step.IfNotDone = "no host polls Keylime until " + p.host.Name + " is updated, so Omen neither reports nor quarantines a host that fails attestation"
+	step.IfNotDone = "no host polls Keylime until " + p.host.Name + " is updated, so OpenBao does not learn of failed attestations"
 }
 
 func (p *hostPlanner) isFormerController(h *fleet.Host) bool {
