@@ -54,7 +54,7 @@ func TestRandomEditsWithFailuresUnderSystemd(t *testing.T) {
 		Operator:   shell(f.bao),
 		Hosts:      []randomedits.Host{{Name: "web3", Shell: shell(f.web3)}, {Name: "web4", Shell: shell(f.web4)}},
 		Domain:     "example.test",
-		Header:     `server = "https://bao.example.test:8200"`,
+		Server:     "https://bao.example.test:8200",
 		HasSystemd: true,
 	}, seed, randomedits.LongSequence(seed))
 }

@@ -31,8 +31,9 @@ func TestRandomEditsWithFailures(t *testing.T) {
 		Operator: func(script string) (string, bool) {
 			return outputOf(f.operator.Run(t.Context(), "export BAO_NAMESPACE="+f.namespace+" && "+script))
 		},
-		Hosts:  []randomedits.Host{{Name: h.Name, Shell: onHost}},
-		Domain: testnet.Domain,
-		Header: fmt.Sprintf("server = %q\nnamespace = %q", testnet.BaoAddress, f.namespace),
+		Hosts:     []randomedits.Host{{Name: h.Name, Shell: onHost}},
+		Domain:    testnet.Domain,
+		Server:    testnet.BaoAddress,
+		Namespace: f.namespace,
 	}, 1, randomedits.ShortSequence())
 }

@@ -130,6 +130,9 @@ func (r *run) apply(f file, args ...string) *command {
 // converge declares the setup correct, and applies a file in full.
 func (r *run) converge(f file, args ...string) {
 	r.setFaulty(false)
+	for _, h := range r.hosts {
+		h.mayBeRefused = false
+	}
 	r.addSites(f)
 	c := r.apply(f, args...)
 	for site, seen := range c.after.sites {

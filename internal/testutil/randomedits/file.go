@@ -23,6 +23,9 @@ const (
 // renamedSuffix ends the name of a renamed profile.
 const renamedSuffix = "2"
 
+// newHost is a host that exists only in fleet.toml, so Omen can never reach it.
+const newHost = "spare"
+
 // A target identifies a certificate in the fleet.
 type target struct {
 	host        int // index into run.hosts
@@ -43,6 +46,13 @@ type file struct {
 	shortLived    target
 	hooked        target
 	hookHasUnit   bool
+	newHostLabel  string // the first label of newHost's DNS name, or "" if the file lacks that host
+
+	// These fields apply to the first host.
+	extraNames []string // further labels of the certificate shop
+	secrets    []string
+	ttl        string
+	tpm        string
 }
 
 // These slots of file.choices have names as their alternatives. The others have lines of TOML.
@@ -91,7 +101,7 @@ func (r *run) names(f file, h *host, certificate string) []string {
 	}
 	if h.index == 0 {
 		labels[client] = strings.Fields(f.chosen(clientSlot))
-		labels[shop] = strings.Fields(f.chosen(shopSlot))
+		labels[shop] = append(strings.Fields(f.chosen(shopSlot)), f.extraNames...)
 		labels[f.blogServer] = []string{"blog"}
 		labels[apps] = f.appsNames
 		if f.hasWildcard {
@@ -135,7 +145,7 @@ func (f file) profileName(certificate string) string {
 }
 
 func (r *run) render(f file) string {
-	lines := []string{r.Header}
+	lines := []string{"server = '" + r.Server + "'", "namespace = '" + r.Namespace + "'"}
 	if f.hasJob == [2]bool{true, true} {
 		lines = append(lines, "shared = ['job."+r.Domain+"']")
 	}
@@ -143,6 +153,8 @@ func (r *run) render(f file) string {
 		lines = append(lines, "[host."+h.Name+"]")
 		if f.isUnreachable[h.index] {
 			lines = append(lines, "ssh = 'root@"+h.Name+":1'")
+		} else if h.index == 0 && f.tpm != "" {
+			lines = append(lines, "ssh = 'root@"+h.Name+"'") // with tpm, Omen does not use SSH by default
 		}
 		for _, certificate := range certificates() {
 			for _, line := range r.renderCertificate(f, h, certificate) {
@@ -152,6 +164,9 @@ func (r *run) render(f file) string {
 		if h.index == 0 {
 			lines = append(lines, f.renderSettings()...)
 		}
+	}
+	if f.newHostLabel != "" {
+		lines = append(lines, "[host."+newHost+"]", "ssh = 'root@"+r.hosts[0].Name+":1'", "nginx = '"+f.newHostLabel+"."+r.Domain+"'")
 	}
 	for _, certificate := range []string{apps, shop, blog, store} {
 		if r.names(f, r.hosts[0], certificate) != nil {
@@ -166,6 +181,15 @@ func (r *run) render(f file) string {
 
 func (f file) renderSettings() []string {
 	var lines []string
+	if f.secrets != nil {
+		lines = append(lines, "secrets = ['"+strings.Join(f.secrets, "', '")+"']")
+	}
+	if f.ttl != "" {
+		lines = append(lines, "ttl = '"+f.ttl+"'")
+	}
+	if f.tpm != "" {
+		lines = append(lines, "tpm = '"+f.tpm+"'")
+	}
 	for slot := shopSlot + 1; slot < len(f.choices); slot++ {
 		if f.blogServer != "" || !strings.HasPrefix(f.chosen(slot), "BLOG") {
 			lines = append(lines, strings.Replace(f.chosen(slot), "BLOG", f.profileName(f.blogServer), 1))

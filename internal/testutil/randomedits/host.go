@@ -19,6 +19,10 @@ type host struct {
 	isFaulty bool
 	// isLost is set while the host sends no reports.
 	isLost bool
+	// mayBeRefused is set from a quarantine, a removal or a ban until the setup is correct again.
+	mayBeRefused bool
+	// mistypedTPM is the last wrong TPM ID that fleet.toml has had for the host.
+	mistypedTPM string
 	// hangingSince is when the test saw that its hook hangs, and zero while no hook hangs.
 	hangingSince time.Time
 	// held has each certificate that the observer has ever found on the host, by serial number.
@@ -68,6 +72,10 @@ func (r *run) setUp() {
 			r.installServer(h, nginx, first)
 			r.must(h.Shell, "systemctl restart nginx")
 		}
+	}
+	r.storeSecrets()
+	if !r.HasSystemd {
+		first = first.withExtras() // saves the short sequence one apply
 	}
 	h := r.hosts[0]
 	r.installServer(h, shop, first)

@@ -4,8 +4,8 @@
 // that what Omen says about them is true. Start with [Run].
 //
 // The steps in steps*.go create situations. Every command that they run goes through command.go, which
-// compares Omen's claims (claims.go) with the facts (observer.go) by the rules in rules_*.go. No rule
-// knows which step is running, and the observer uses none of Omen's code.
+// compares Omen's claims (claims*.go) with the facts (observer.go, session.go) by the rules in rules_*.go.
+// No rule knows which step is running, and the observer uses Omen's code only to access a host's TPM.
 package randomedits
 
 import (
@@ -17,7 +17,7 @@ import (
 // A Shell runs a script as root, and returns its output and whether it succeeded.
 type Shell func(script string) (output string, ok bool)
 
-// A Host is a machine with omen-agent, openssl and nginx's program.
+// A Host is a machine with omen-agent, openssl, curl and nginx's program.
 type Host struct {
 	Name  string
 	Shell Shell
@@ -29,7 +29,8 @@ type Fleet struct {
 	Operator   Shell // has OpenBao's environment variables
 	Hosts      []Host
 	Domain     string
-	Header     string // the top-level keys of fleet.toml
+	Server     string // the address at which hosts reach OpenBao
+	Namespace  string
 	HasSystemd bool
 }
 
@@ -40,13 +41,13 @@ type Step struct {
 	take func(*run)
 }
 
-// ShortSequence returns the steps that need neither systemd nor a second host.
+// ShortSequence returns a few steps that need neither systemd nor a second host.
 func ShortSequence() []Step {
 	return []Step{
 		{"failing-hook", (*run).failHook},
 		{"reformatted-file", (*run).reformatFile},
 		{"interrupted-apply", (*run).interruptApply},
-		{"unreachable-host", (*run).cutOffHost},
+		{"withdrawals", (*run).withdrawFromWaitingHost},
 		{"hand-edit", (*run).editByHand},
 		{"pruned-service", (*run).pruneService},
 		{"revoked-host", (*run).revokeHost},
@@ -56,6 +57,8 @@ func ShortSequence() []Step {
 // LongSequence returns the steps for a fleet with systemd, in an order that depends on the seed.
 func LongSequence(seed uint64) []Step {
 	steps := append(ShortSequence(), []Step{
+		{"unreachable-host", (*run).cutOffHost},
+		{"mistyped-tpm", (*run).mistypeTPM},
 		{"name-to-other-host", (*run).moveNameToOtherHost},
 		{"name-to-other-certificate", (*run).moveNameWithinHost},
 		{"name-before-site", (*run).addNameBeforeSite},

@@ -27,6 +27,7 @@ func commandRules() []rule[*command] {
 		{"the plan is complete", (*run).checkOnlyPlannedChanges},
 		{"services survive", (*run).checkServersSurvive},
 		{"undone", (*run).checkUndone},
+		{"withdrawn", (*run).checkWithdrawn},
 	}
 }
 

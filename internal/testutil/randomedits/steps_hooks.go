@@ -28,7 +28,10 @@ func (r *run) failHook() {
 	broken.choices[clientSlot] = (r.file.choices[clientSlot] + 1) % len(alternatives()[clientSlot])
 	h.isFaulty = true
 	r.setHook(h, "fail")
-	r.wantOutput(r.apply(broken), "Failed on "+h.Name, undone)
+	r.broadenRole("allow_any_name")
+	c := r.apply(broken)
+	r.wantOutput(c, "Failed on "+h.Name, undone)
+	r.wantWithdrawn(c, lostRoleSetting)
 	r.converge(r.file)
 	r.setHook(h, "")
 }

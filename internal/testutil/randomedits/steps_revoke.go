@@ -49,6 +49,7 @@ func (r *run) loseHost() {
 // revoke quarantines or removes a host, and returns the subcommand that admits the host again.
 func (r *run) revoke(h *host) (readmit string) {
 	h.isFaulty = true
+	h.mayBeRefused = true
 	if r.chooses("a quarantine with text output comes first") {
 		r.omen("quarantine --yes --revoke", h.Name)
 	}
