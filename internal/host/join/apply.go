@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
@@ -227,6 +228,7 @@ func (j *Join) resultIfComplete(ctx context.Context, h *hostState, c *change) (*
 	if err != nil {
 		return nil, err
 	}
+	j.fetchMissingSecrets(ctx, a)
 	result, err := buildResult(ctx, a, h.renewer)
 	if err != nil || result.incomplete {
 		return nil, err
@@ -234,6 +236,17 @@ func (j *Join) resultIfComplete(ctx context.Context, h *hostState, c *change) (*
 	result.AlreadyJoined = true
 	result.Kept = c.kept
 	return result, nil
+}
+
+// fetchMissingSecrets restores secrets that the host has deleted, as after a ban that was lifted. A failure
+// does not fail the join, because the secret's status shows it.
+func (j *Join) fetchMissingSecrets(ctx context.Context, a *agent.Agent) {
+	if !slices.ContainsFunc(a.State().Secrets, func(s secrets.Status) bool { return len(s.Keys) == 0 }) {
+		return
+	}
+	if _, err := a.FetchSecrets(ctx); err != nil {
+		j.Log.Debug("cannot fetch the missing secrets", "error", err)
+	}
 }
 
 // buildResult probes the services, and builds the result of a join.

@@ -82,8 +82,8 @@ var (
 	errRolledBack = errors.New("rolled back an interrupted join that used a different join command")
 )
 
-// Run joins the fleet. It does nothing if the host has already joined with the same document and
-// programs.
+// Run joins the fleet. If the host has already joined with the same document and programs, it only
+// fetches missing secrets.
 //
 // Run does not change the host until OpenBao has admitted it. After that, a failure to install the
 // certificates is rolled back. If the process is killed or the power fails, the next Run finishes

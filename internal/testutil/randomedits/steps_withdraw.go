@@ -93,6 +93,7 @@ func (r *run) withMistypedTPM(f file) file {
 func (r *run) restoreTPM(unban string) {
 	h, f := r.hosts[0], r.file
 	f.tpm = r.readTPMID(h)
+	h.Shell("timeout 60 omen-agent secrets") // the banned host deletes its secrets, as at its next check-in
 	r.writeFile(f)
 	r.wantSuccess(r.execute(&command{line: unban + " --yes"}))
 	r.converge(f, h.Name)
