@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	fleetfile "funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
@@ -111,13 +112,13 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	if err != nil {
 		return "", nil, err
 	}
-	plan, _ = rollout.Apply(operator, rollout.Rollout{Fleet: file, Options: fleetfile.Options{NoSSH: true}, OnResult: func(*rollout.Result) {}})
+	plan, _ = rollout.Apply(operator, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnResult: func(*rollout.Result) {}})
 	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen apply: %w", err)
 	}
 	operator.Apply(openbao.Write("kv/data/shared/"+secretName, openbao.Fields{"data": map[string]string{"password": "example"}}))
 	document, _ = operator.Read(operator.AuthPath + "/fleet")["join_document"].(string)
-	roots = fleetfile.RootDigests(operator.Document(document))
+	roots = planner.RootDigests(operator.Document(document))
 	return document, roots, operator.Err()
 }
 
