@@ -117,3 +117,32 @@ func TestRenamedProfileOfRenamedHostRenewsUntilTheJoinHasWorked(t *testing.T) {
 		t.Error("the old role was never retired")
 	}
 }
+
+func TestUnlistedRoleIsNarrowedOnlyIfANameMoves(t *testing.T) {
+	planCases{
+		"no name moves": {want: "can still request b.test, c.test", unwanted: "bao patch"},
+		"a name moves":  {lines: "[host.b]\nnginx = 'b.test'", want: "a.apache no longer signs b.test", unwanted: "signs b.test, c.test"},
+	}.runEarly(t, func(in *planInput) {
+		in.setRole("pki_int/roles/a.apache", openbao.Fields{"server_flag": true, "allow_any_name": true, "allowed_domains": []any{"b.test", "c.test"}})
+	})
+}
+
+func TestPartialPlanFindsMovedNameInEarlierMount(t *testing.T) {
+	const path = "old_int/roles/a.nginx"
+	observed := newObservedWithServingHost(t)
+	observed.OnlyHosts = []string{"b"}
+	observed.Policies["a"] += pkiRoleRules(path)
+	observed.EarlierRoles[path] = patched(observed.Roles["pki_int/roles/a.nginx"], fleet.NameFields([]string{"b.test"}))
+	diff := mustCompare(t, mustParse(t, oneHostFile+"[host.b]\nnginx = 'b.test'"), observed, Options{})
+	if !slices.Equal(diff.ReleasingHosts, []string{"a"}) {
+		t.Errorf("hosts that release a name: %v", diff.ReleasingHosts)
+	}
+}
+
+func TestRenamedHostKeepsNoLeftoverRoleAsOldRoute(t *testing.T) {
+	const leftover = "pki_int/roles/b.nginx"
+	observed := newObservedWithServingHost(t)
+	observed.setRole(leftover, observed.Roles["pki_int/roles/a.nginx"].Fields)
+	diff := mustCompare(t, mustParse(t, serverLine+"[host.b]\nwas = 'a'\napache = 'a.test'"), observed, Options{})
+	baostub.CheckText(t, fmt.Sprint(requestsIn(diff.Hosts[0], Withdraw)), "bao delete "+leftover, "")
+}
