@@ -60,8 +60,8 @@ approve". It then writes /etc/omen-agent/agent.toml and the CA files, installs t
 omen-agent.service to renew them. If the join is refused or interrupted, all changes are undone. After a
 power failure, run it again.
 
-Running the same command again changes nothing. To add a service, run it again with one more profile. To
-update OpenBao's addresses and CAs, run a newer join command.
+Running the same command again only fetches missing secrets. To add a service, run it again with one more
+profile. To update OpenBao's addresses and CAs, run a newer join command.
 
 An existing agent.toml is extended if it has only local settings, such as [tpm], [seal], [boot], [metrics],
 [alarm], [[secret]], and [[certificate]] tables that say how a service starts or where its files are. If it

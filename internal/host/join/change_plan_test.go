@@ -207,12 +207,12 @@ func (h *plannedHost) planAndJoin(file *fleet.Fleet, prune bool) (lines, renewed
 }
 
 // negatedArgs returns the join arguments that remove what entry no longer has, except for what the plan's
-// remarks say that the host keeps.
-func (h *plannedHost) negatedArgs(entry *fleet.Host, remarks []string) (args []string) {
+// warnings list as kept.
+func (h *plannedHost) negatedArgs(entry *fleet.Host, warnings []string) (args []string) {
 	for _, extra := range lists.Subtract(h.entry.Extras(), entry.Extras()...) {
 		switch {
 		case entry.KeylimeSettings[extra.Name] != "": // the new value replaces the old one
-		case hasLine(remarks, "web still has the setting "+extra.String()):
+		case hasLine(warnings, "web still has the setting "+extra.String()):
 		default:
 			extra.Negated = true
 			args = append(args, extra.String())

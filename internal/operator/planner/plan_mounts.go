@@ -58,7 +58,8 @@ func (p *hostPlanner) narrowsEarlierRole(role *pkirole.Role, isListed bool) bool
 // join. A host keeps these rules until it has moved, because it renews with them if its join fails.
 func (p *hostPlanner) losesEarlierMounts() bool { return p.options.Prune && p.hasMoved() }
 
-// describeEarlierMounts says which of two steps removes the rules for earlier mounts, or that they stay.
+// describeEarlierMounts announces the removal of the rules for earlier mounts, on the step that removes
+// them. If the rules stay, it adds a warning instead.
 func (p *hostPlanner) describeEarlierMounts(v visit, now, afterJoin *Step) {
 	roles := strings.Join(p.earlierRoles, ", ")
 	switch {

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// withExtras gives the first host the names and secrets that withdrawFromWaitingHost takes away.
+// withExtras returns a copy of the file with the names and secrets that withdrawFromWaitingHost removes.
 func (f file) withExtras() file {
 	f.extraNames = []string{"x", "y"}
 	f.secrets = []string{"backup", "wifi"}
@@ -73,7 +73,7 @@ func (r *run) applyHeldBack(f file, label string) *command {
 func (r *run) mistypeTPM() {
 	h := r.hosts[0]
 	h.isFaulty = true
-	c := r.apply(r.withMistypedTPM(r.file), h.Name) // for a new TPM alone, Omen contacts only a named host
+	c := r.apply(r.withMistypedTPM(r.file), h.Name) // without its name, a change of tpm would not contact the host
 	r.wantWithdrawn(c, lostTPM)
 	r.wantOutput(c, "omen unban sha256-", "omen apply "+h.Name)
 	r.restoreTPM(regexp.MustCompile(`omen unban sha256-\w+`).FindString(c.output))
