@@ -105,7 +105,11 @@ func TestRenamedProfileOfRenamedHostRenewsUntilTheJoinHasWorked(t *testing.T) {
 		role := observed.Roles["pki_int/roles/"+host+".nginx"]
 		return role != nil && role.AllowsName("a.test") && strings.Contains(observed.Policies[host], role.Path())
 	}
-	for _, step := range mustCompare(t, file, observed, Options{Prune: true}).Hosts[0].Steps.Ordered() {
+	d := mustCompare(t, file, observed, Options{Prune: true}).Hosts[0]
+	if !d.Steps.Has(CheckSuccessors) || !slices.Equal(d.Successors, []string{"apache"}) {
+		t.Errorf("the plan does not check apache before it retires the role: %v", d.Successors)
+	}
+	for _, step := range d.Steps.Ordered() {
 		for _, request := range step.Requests {
 			observed.applyChange(request)
 			if canRenew() != (step.Phase < Retire) {

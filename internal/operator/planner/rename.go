@@ -69,6 +69,9 @@ func (p *hostPlanner) planPreviousRoles(roles *rolePlan) {
 			copyPath := p.observed.rolePath(wanted)
 			p.addStep(Grant, "create the PKI role for "+wanted.Name, openbao.Write(copyPath, wanted.RoleFields()))
 			p.retireRole(roles, copyPath, wanted.Name, successor.Name)
+			if p.isBeingAdded(successor) {
+				roles.newSuccessors = lists.Union(roles.newSuccessors, successor.Name)
+			}
 		}
 		withdrawal, _ := p.narrowRole(role, wanted)
 		withdrawal.announceNames(aboutRemovedNames, wanted.Name, role.Names())
