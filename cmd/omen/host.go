@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	hostreport "funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -151,10 +152,14 @@ func keylimeLines(a *keylimestatus.Attestation, findings []*health.Finding) []st
 	if a.UUID != "" {
 		state += ", agent " + a.UUID
 	}
-	if slices.ContainsFunc(findings, func(f *health.Finding) bool { return f.Step == health.StepKeylime }) {
-		return []string{state}
+	lines := []string{state}
+	if a.Limit > 0 {
+		lines = append(lines, fmt.Sprintf("require_attestation = %q is in force", fleet.FormatLifetime(time.Duration(a.Limit)*time.Second)))
 	}
-	return slices.DeleteFunc([]string{state, a.Restriction, a.Detail, a.Hint, a.Command}, func(line string) bool { return line == "" })
+	if slices.ContainsFunc(findings, func(f *health.Finding) bool { return f.Step == health.StepKeylime }) {
+		return lines
+	}
+	return slices.DeleteFunc(append(lines, a.Restriction, a.Detail, a.Hint, a.Command), func(line string) bool { return line == "" })
 }
 
 func formatLogin(h *snapshot.Host, now time.Time) string {

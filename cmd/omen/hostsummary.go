@@ -82,6 +82,9 @@ func needsAttention(c *snapshot.Certificate, now time.Time) bool {
 
 // attentionLines describes what the columns of the narrow table leave out, unless it is as expected.
 func attentionLines(h *snapshot.Host, now time.Time) (lines []string) {
+	if h.IsRestricted() {
+		lines = append(lines, "restricted: "+h.Keylime.Restriction)
+	}
 	if refusal := h.LastRefusal; refusal != nil {
 		lines = append(lines, fmt.Sprintf("login refused %s: %s", formatAgo(refusal.At, now), refusal.Rule))
 	}

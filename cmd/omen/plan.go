@@ -174,7 +174,10 @@ func unexplainedDrifts(diff *planner.Diff) []*planner.Drift {
 	}
 	return slices.DeleteFunc(slices.Clone(diff.Drifts), func(drift *planner.Drift) bool {
 		d := planned[drift.Host]
-		return d != nil && (d.New || len(d.AddedNames)+len(d.RemovedNames) > 0 || drift.Planned)
+		if d == nil || drift.Persists {
+			return false
+		}
+		return d.New || len(d.AddedNames)+len(d.RemovedNames) > 0 || drift.Planned
 	})
 }
 

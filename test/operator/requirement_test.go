@@ -5,10 +5,13 @@ package operator
 import (
 	"encoding/json"
 	"fmt"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -46,10 +49,21 @@ func TestUnattestedHostKeepsOnlyKeylimeCertificate(t *testing.T) {
 		t.Error("the restricted token can act for another host")
 	}
 	web.Renew("pki_int", "web.agent", "web.example.test")
-	must.OK(t, web.Post(report.Path(fleettest.AuthPath, "web"), must.Get(json.Marshal(report.Report{Version: "0.3.0"}))(t)))
+	must.OK(t, web.Post(report.Path(fleettest.AuthPath, "web"), must.Get(json.Marshal(report.Report{
+		Version:      "0.3.0",
+		Certificates: []report.Certificate{{Name: "nginx", Serial: "01", State: report.NotServed}, {Name: "agent", Serial: "02", State: report.NotServed, Observed: "stopped"}},
+		Alarms:       []report.Alarm{{Kind: "renewal", Level: "warning", Since: time.Now()}},
+	}))(t)))
 	runOmenLine(t, "hosts").expect(0, "given-up, RESTRICTED")
 	runOmenLine(t, "host web --json").expect(0, `"restricted": true`)
 	runOmenLine(t, "status").expect(10, "Restricted: .* its Keylime state is given-up")
+	runOmenLine(t, "host web").expect(0, `^web +problem: Restricted: .*\nnext step +Check that the host is up`)
+	applied := f.applyRequiringHost(web, `"1s"`)
+	applied.expect(0, "! web  restricted: .* given-up.*\n  hint: Check that the host is up")
+	if strings.Contains(applied.stdout, "is not using") || strings.Contains(applied.stdout, "is not renewing") {
+		t.Errorf("apply lists consequences of the restriction:\n%s", applied.stdout)
+	}
+	runOmenLine(t, "baseline promote -y we*").expect(0, "web is left out, because it is restricted")
 
 	f.applyRequiringHost(web, "false").expect(0, "lift the restriction")
 	web.Renew("pki_int", "web.nginx", "www.example.test")
@@ -101,4 +115,41 @@ func TestApplyDoesNotWaitForQuarantinedHost(t *testing.T) {
 	if elapsed := time.Since(start); elapsed > 4*time.Minute {
 		t.Errorf("apply has waited for %s", elapsed)
 	}
+}
+
+func TestCommandsShowRequirementInForce(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.NewHost("web")
+	f.applyRequiringHost(web, `"90m"`).expect(0)
+	web.Login()
+	runOmenLine(t, "host web").expect(0, `require_attestation = "(90m|1h30m)" is in force`)
+
+	f.file = filepath.Join(t.TempDir(), "imported.toml")
+	f.omen("import").expect(0)
+	f.omen("apply -y --no-ssh --prune").expect(0)
+	runOmenLine(t, "host web --json").expect(0, `"require_attestation": 5400`)
+
+	f.Delete(keylimestate.RequirementPath(fleettest.AuthPath, "web"))
+	f.omen("status").expect(10, `OpenBao does not enforce require_attestation.*\n +Run: omen apply`)
+	f.omen("apply -y --no-ssh").expect(0)
+	runOmenLine(t, "host web").expect(0, "is in force")
+}
+
+func TestHostileReportDoesNotStopApply(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.NewHost("web")
+	f.applyRequiringHost(web, "false").expect(0)
+	const unparsable = `{"from": "a later release"}`
+	f.Write(fleettest.AuthPath+"/join-document", map[string]any{"document": unparsable})
+	web.Login()
+	must.OK(t, web.Post(report.Path(fleettest.AuthPath, "web"), must.Get(json.Marshal(report.Report{
+		Version:      "0",
+		Document:     joindoc.Digest([]byte(unparsable)),
+		Certificates: []report.Certificate{{Name: "a..", Serial: "ca", State: report.Served}, {Name: "spiffe", Serial: "00:00", State: report.Served}},
+		Secrets:      []report.Secret{{Name: "a..", State: report.SecretAbsent}},
+		Alarms:       []report.Alarm{{Kind: "renewal", Level: "info", Since: time.Date(0, 1, 1, 0, 0, 0, 0, time.FixedZone("", 23*3600))}},
+	}))(t)))
+	f.applyRequiringHost(web, "true").expect(0, "may not recover from a restriction")
+	runOmenLine(t, "host web").expect(0, "is in force")
+	f.omen("status").expect(10)
 }

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -40,6 +42,9 @@ func Promote(bao *openbao.Client, args []string, opts PromoteOptions) (*plan.Pla
 	p := &promotion{Plan: &plan.Plan{Bao: bao, ContinueOnError: true}, opts: opts, inBaseline: map[string]bool{}}
 	boots := map[string]*openbao.BootVerdict{}
 	names := snapshot.ExpandPatterns(bao, args)
+	if len(lists.Subtract(names, args...)) > 0 {
+		p.readRestrictions()
+	}
 	for _, name := range names {
 		h := snapshot.RequireHost(bao, name)
 		verdicts := bao.BootVerdicts(name)
@@ -66,13 +71,26 @@ func Promote(bao *openbao.Client, args []string, opts PromoteOptions) (*plan.Pla
 type promotion struct {
 	*plan.Plan
 	opts       PromoteOptions
-	inBaseline map[string]bool // the entries that the plan already adds
+	inBaseline map[string]bool             // the entries that the plan already adds
+	keylime    *keylimestatus.Attestations // read only if a pattern has matched
+}
+
+func (p *promotion) readRestrictions() {
+	var stored *keylimestate.Fleet
+	if !p.Bao.IfAllowed(func(bao *openbao.Client) { stored = bao.Keylime() }) {
+		p.Notef("restricted hosts are not left out, because this token may not read the attestation records")
+	}
+	p.keylime = keylimestatus.NewAttestations(stored)
 }
 
 // needsPromotion reports whether to include a host that only a pattern has matched.
 func (p *promotion) needsPromotion(h openbao.Host, verdicts []*openbao.BootVerdict) bool {
 	if h.IsBlocked() {
 		p.Notef("%s is left out, because it is %s", h.Name, h.State)
+		return false
+	}
+	if p.keylime.Requirement(h.Name).IsRestricted() {
+		p.Notef("%s is left out, because it is restricted. To promote its boot, name the host", h.Name)
 		return false
 	}
 	return slices.ContainsFunc(verdicts, func(v *openbao.BootVerdict) bool {

@@ -92,3 +92,7 @@ func IsUnrecorded(r *openbao.Report, serial string, role *pkirole.Role, now time
 func LatestExpiry(h openbao.Host, lifetime time.Duration, now time.Time) time.Time {
 	return cmp.Or(h.LastSeen, now).Add(openbao.MaxTokenTTL + lifetime)
 }
+
+// RenewsWhileRestricted reports whether a restricted host can renew a certificate. The conditions of its
+// other certificates are consequences of the restriction, so no command lists them as faults.
+func RenewsWhileRestricted(certificate string) bool { return certificate == "agent" }

@@ -3,7 +3,6 @@
 package health
 
 import (
-	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/condition"
@@ -23,13 +22,16 @@ func (c *checker) checkCertificates(h *host) {
 			c.add(NotChecked, StepSign, h.Name, `Neither %s nor %s uses the PKI role %s. "omen apply --prune" removes it.`, h.Name, c.File.File, cert.Role).isNote = true
 			continue
 		}
+		if h.IsWithheld(cert) {
+			continue
+		}
 		for _, code := range cert.Conditions(c.Time) {
 			c.addCondition(h, cert, code)
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
 			c.add(Problem, StepInstall, h.Name, "A newer certificate for %s was issued, but not installed.", cert.Name).withHostCommand(renewCommand)
 		}
-		if h.joinDoc != nil && cert.Installed != nil && h.isManaged(cert) {
+		if h.joinDoc != nil && cert.Installed != nil && c.isManaged(h, cert) {
 			c.compareWithRole(h, cert)
 		}
 	}
@@ -40,10 +42,10 @@ func (c *checker) checkCertificates(h *host) {
 func (c *checker) isLeftoverRole(h *host, cert *snapshot.Certificate) bool {
 	entry := c.File.Find(h.Name)
 	_, isConfigured := h.LastReport().Find(cert.Name)
-	if entry == nil || h.joinDoc == nil || isConfigured || !h.isManaged(cert) {
+	if entry == nil || h.joinDoc == nil || isConfigured || !c.isManaged(h, cert) {
 		return false
 	}
-	return !slices.ContainsFunc(entry.Certificates(), func(listed fleet.Certificate) bool { return listed.Name == cert.Name })
+	return !c.isListed(h, cert)
 }
 
 func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code condition.Code) {

@@ -86,6 +86,9 @@ func hostNames(hosts []*host) (names []string) {
 
 func (c *checker) checkAll() {
 	c.groupHosts()
+	for _, h := range c.hosts {
+		c.checkRestriction(h)
+	}
 	c.checkListeners()
 	c.checkLogins()
 	c.checkIssuers()

@@ -72,11 +72,9 @@ func (h *host) enableHint() string {
 	return "To let it log in again, enable it."
 }
 
-func (h *host) isRestricted() bool { return h.Keylime != nil && h.Keylime.Restricted }
-
 // checkRefusal adds a finding if the host's last login was rejected.
 func (c *checker) checkRefusal(h *host) {
-	if h.LastRefusal == nil || attest.Rule(h.LastRefusal.Rule) == attest.RuleUnattested { // checkKeylime reports a restriction
+	if h.LastRefusal == nil || attest.Rule(h.LastRefusal.Rule) == attest.RuleUnattested { // checkRestriction reports that
 		return
 	}
 	f := c.add(Problem, StepLogin, h.Name, "The host's last login was refused %s ago by the rule %s (see %s).",
@@ -196,7 +194,7 @@ func (c *checker) checkAlarms(h *host) {
 		before := len(c.findings)
 		switch {
 		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
-		case (a.Kind == alarm.KindRenewal || a.Kind == alarm.KindSecret) && h.isRestricted():
+		case h.IsRestricted() && followsFromRestriction(a.Kind):
 		case a.Kind == alarm.KindRenewal:
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)

@@ -24,17 +24,16 @@ func (c *checker) checkKeylime() {
 			c.add(NotChecked, StepKeylime, h.Name, "%s.", a.Detail).isWaiting = true
 		case !known:
 			c.noteKeylimeOutage(attestations, h)
+		case h.IsRestricted() && !h.IsBlocked(): // checkRestriction has named the cause
 		case !h.IsBlocked() || a.State == keylimestate.Failing:
 			c.noteAttestation(h.Name, a)
 		}
-		if a != nil && a.Restriction != "" && !h.IsBlocked() {
-			c.noteRestriction(h.Name, a)
+		if !h.IsBlocked() {
+			c.checkComingRestriction(h)
+			c.checkRequirement(h)
 		}
 	}
-	if attestations != nil && attestations.Clock.IsStopped() {
-		c.addGlobalFinding(Problem, StepKeylime, nil, "%d of %d hosts are unattested, so the clock of require_attestation has stopped, and no further host is restricted.",
-			attestations.Clock.Unattested, attestations.Clock.Hosts).withHint("Look for a common cause, such as a wrong policy. The clock runs again by itself.")
-	}
+	c.checkAttestationClock()
 	if known && attestations.Poll.ForgetsFailures {
 		c.addGlobalFinding(Warning, StepKeylime, nil, "The verifier is older than Keylime 7.14.3. In push mode, it forgets a failure at the host's next pass, so a quick reboot can hide a violation.").
 			withHint("Upgrade Keylime's servers, and leave auto_recover_attestation_failures off.")
@@ -73,23 +72,14 @@ func (c *checker) noteAttestation(name string, a *keylimestatus.Attestation) {
 	if a.State == keylimestate.Attested { // the detail says why that state means too little
 		subject = "Keylime"
 	}
-	f := c.add(level, StepKeylime, name, "%s: %s.", subject, a.Detail).withHint(a.Hint)
-	if a.OnHost {
-		f.withHostCommand(a.Command)
-	} else {
-		f.withCommand(a.Command)
-	}
+	c.add(level, StepKeylime, name, "%s: %s.", subject, a.Detail).withAdviceOf(a)
 }
 
-// noteRestriction adds a finding for a restriction that is in effect, or that is coming. The finding
-// of noteAttestation says how to remove its cause.
-func (c *checker) noteRestriction(name string, a *keylimestatus.Attestation) {
-	if !a.Restricted {
-		c.add(Warning, StepKeylime, name, "%s.", capitalize(a.Restriction))
-		return
-	}
-	c.add(Problem, StepKeylime, name, "Restricted: %s.", a.Restriction).
-		withHint("That ends by itself once Keylime attests the host. Only if you trust the host without Keylime, set require_attestation = false for it, and apply the fleet file.")
+// withAdviceOf copies the hint and the command for a Keylime state.
+func (f *Finding) withAdviceOf(a *keylimestatus.Attestation) {
+	f.Hint = a.Hint
+	f.Command = a.Command
+	f.OnHost = a.OnHost
 }
 
 func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 // combinePolicies sets host.policy for each joined host, by combining the host's own policy with the
@@ -45,7 +46,7 @@ func (c *checker) checkPolicy(h *host) {
 		}
 	}
 	for _, reported := range h.Report.Certificates {
-		if cert := h.Certificate(reported.Name); cert != nil && h.isManaged(cert) {
+		if cert := h.Certificate(reported.Name); cert != nil && c.readsRole(h, cert) {
 			require(Problem, "read", cert.Role)
 			require(Problem, "update", strings.Replace(cert.Role, "/roles/", "/sign/", 1), "csr", "ttl", "format")
 		}
@@ -63,4 +64,10 @@ func (c *checker) checkPolicy(h *host) {
 			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).withCommand(applyCommand)
 		}
 	}
+}
+
+// readsRole reports whether the host takes a certificate's names from its PKI role. That includes a
+// managed role whose rule for signing was damaged.
+func (c *checker) readsRole(h *host, cert *snapshot.Certificate) bool {
+	return c.isManaged(h, cert) || slices.ContainsFunc(h.policy, func(r openbao.Rule) bool { return r.Path == cert.Role })
 }

@@ -33,17 +33,25 @@ func (c *checker) checkRoles(h *host) {
 			}
 			continue
 		}
-		if h.isManaged(cert) {
+		if c.isManaged(h, cert) {
 			c.checkRole(h, cert)
 		}
 	}
 }
 
-// isManaged reports whether the host takes a certificate's names from its PKI role, as it does for
-// all roles that omen writes. For any other role, agent.toml determines the requested names.
-func (h *host) isManaged(cert *snapshot.Certificate) bool {
-	known, _ := program.CertificateByName(cert.Name)
-	return known.Keylime || program.IsBuiltIn(cert.Name) || slices.ContainsFunc(h.policy, func(r openbao.Rule) bool { return r.Path == cert.Role })
+// isManaged reports whether omen writes a certificate's PKI role. For any other role, agent.toml determines
+// what the host requests.
+func (c *checker) isManaged(h *host, cert *snapshot.Certificate) bool {
+	if known, _ := program.CertificateByName(cert.Name); known.Keylime || program.IsBuiltIn(cert.Name) {
+		return true
+	}
+	return c.isListed(h, cert) || planner.GrantsRole(h.policy, cert.Role)
+}
+
+// isListed reports whether the fleet file lists a certificate for the host.
+func (c *checker) isListed(h *host, cert *snapshot.Certificate) bool {
+	entry := c.File.Find(h.Name)
+	return entry != nil && slices.ContainsFunc(entry.Certificates(), func(listed fleet.Certificate) bool { return listed.Name == cert.Name })
 }
 
 func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {

@@ -19,14 +19,27 @@ func (c *checker) checkSecrets() {
 	if len(hosts) == 0 || !c.checkKV(hosts) {
 		return
 	}
-	if !c.isReadable(StepCheckIn, hosts, "which secrets have a value", c.Secrets.Err) {
-		return
+	if c.Secrets.Err != nil { // a name that one host reports must not keep the other hosts from being checked
+		unread := lists.Filter(hosts, c.hasUnreadSecret)
+		c.isReadable(StepCheckIn, unread, "which secrets have a value", c.Secrets.Err)
+		hosts = lists.Subtract(hosts, unread...)
 	}
 	for _, h := range hosts {
 		for _, name := range h.WantedSecrets(c.File) {
 			c.checkSecret(h, name, c.Secrets.Value)
 		}
 	}
+}
+
+func (c *checker) hasUnreadSecret(h *host) bool {
+	for _, name := range h.WantedSecrets(c.File) {
+		_, hasReadOwn := c.Secrets.Value[fleet.HostSecretPath(h.Name, name)]
+		_, hasReadShared := c.Secrets.Value[fleet.SharedSecretPath(name)]
+		if !hasReadOwn || !hasReadShared {
+			return true
+		}
+	}
+	return false
 }
 
 // checkKV adds a finding and returns false if kv/ is missing or is not a KV version 2 mount.
@@ -52,9 +65,9 @@ func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
+	case code != "" && h.IsRestricted(): // checkRestriction reports the cause
 	case code == condition.SecretUnusable:
 		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(fetchCommand)
-	case code == condition.SecretNotFetched && h.isRestricted(): // checkKeylime reports the restriction
 	case code == condition.SecretNotFetched:
 		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(fetchCommand)
 	case code == condition.SecretServiceFault:

@@ -70,6 +70,17 @@ func (h *Host) writeBootPolicy(out *strings.Builder) {
 	}
 }
 
+func (h *Host) writeAttestation(out *strings.Builder) {
+	if h.Policy != "" {
+		writeSetting(out, "attest", h.Policy)
+	} else if h.Attest {
+		fmt.Fprint(out, "attest = true\n")
+	}
+	if h.AttestationLimit > 0 {
+		writeSetting(out, "require_attestation", fleet.FormatLifetime(h.AttestationLimit))
+	}
+}
+
 func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	for _, s := range [][2]string{{"address", h.Address}, {"ssh", h.SSH}, {"ssh_user", h.SSHUser}, {"tpm", string(h.TPM)}} {
 		if s[1] != "" {
@@ -77,6 +88,7 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 		}
 	}
 	h.writeBootPolicy(out)
+	h.writeAttestation(out)
 	if len(h.Secrets) > 0 {
 		writeList(out, "secrets", h.Secrets)
 	}

@@ -38,7 +38,11 @@ type Host struct {
 	Quarantine  bool               // whether the host may quarantine other hosts
 	TTL         time.Duration
 
-	PushAgent    bool   // whether the host reports a Keylime push model agent
+	Attest           bool          // whether Omen manages the host's Keylime agent
+	Policy           string        // runtime policy, or ""
+	AttestationLimit time.Duration // zero without require_attestation
+
+	PushAgent    bool   // whether the host has a Keylime push model agent
 	AgentVersion string // Keylime agent version that the host reports
 
 	// Names holds the certificate names, keyed by program name. Names whose program is unknown are

@@ -10,7 +10,6 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/quarantine"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
@@ -44,30 +43,14 @@ func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 			inv.warnf("%s has the root in its system trust store. To keep it there, add trust = %s", h.Name, trust)
 		}
 		if r := record.LastReport(); r != nil && r.SettingsDigest != "" {
-			inv.warnf(`%s has settings that OpenBao does not store. Before you prune, copy the lines marked "from fleet.toml" from its agent.toml`, h.Name)
+			inv.warnf(`%s has settings that OpenBao does not store. Before you prune, copy them from its agent.toml. Its /etc/omen-agent/joined/settings.json lists them`, h.Name)
 		}
-		inv.importKeylimeSettings(h, record.LastReport())
+		h.importKeylimeReport(record.LastReport())
 		inv.Hosts = append(inv.Hosts, h)
 	}
+	inv.importAttestation(bao)
 	inv.warnAboutSharedNames()
 	return inv
-}
-
-// importKeylimeSettings copies a host's Keylime settings from its report, which may be nil. It
-// warns about the "attest" key instead of setting it. The report does not include the runtime
-// policy, so attest = true might weaken the host's current attestation.
-func (inv *Inventory) importKeylimeSettings(h *Host, r *report.Report) {
-	if r == nil {
-		return
-	}
-	hasPullAgent := h.Names["agent"] != nil
-	h.PushAgent = r.HasPushAgent() && !hasPullAgent && h.Names["verifier"] == nil && h.Names["tenant"] == nil
-	if version := r.KeylimeSettings[program.KeyAgentVersion]; hasPullAgent && program.CheckAgentVersion(version) == nil {
-		h.AgentVersion = version
-	}
-	if hasPullAgent && r.KeylimeSettings[program.KeyAddress] != "" || h.PushAgent && r.KeylimeSettings[program.KeyVerifier] != "" {
-		inv.warnf("%s was configured for attestation. To keep that, set attest to the name of its runtime policy", h.Name)
-	}
 }
 
 // addGrantedRoles appends to roles every PKI role that policy allows signing with, regardless of

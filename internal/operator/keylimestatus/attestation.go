@@ -28,6 +28,9 @@ type Attestation struct {
 	Command string `json:"command,omitempty"`
 	OnHost  bool   `json:"-"` // whether Command must run on the host itself
 
+	// Limit is the require_attestation that OpenBao enforces, in seconds.
+	Limit int64 `json:"require_attestation,omitempty"`
+
 	// These fields are set for a host with require_attestation that is not attested.
 	Restricted  bool   `json:"restricted,omitempty"`
 	Restriction string `json:"restriction,omitempty"` // describes the present or coming restriction, and its cause
@@ -175,10 +178,14 @@ func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 	return a
 }
 
-// explainRestriction describes a restriction that is in effect, or that is coming.
+// explainRestriction sets the host's limit, and describes a restriction that is in effect, or that is coming.
 func (index *Attestations) explainRestriction(a *Attestation, host string) {
 	r := index.Requirement(host)
-	if r == nil || r.Cause == "" {
+	if r == nil {
+		return
+	}
+	a.Limit = r.Limit
+	if r.Cause == "" {
 		return
 	}
 	a.Restricted = r.Restricted
@@ -186,11 +193,14 @@ func (index *Attestations) explainRestriction(a *Attestation, host string) {
 	remaining := alarm.FormatDuration(time.Duration(r.Remaining) * time.Second)
 	switch {
 	case r.Restricted:
-		a.Restriction = fmt.Sprintf("the host gets no secrets, and no certificates but Keylime's, because it has been unattested for more than %s: %s", fleet.FormatLifetime(r.Duration()), cause)
+		a.Restriction = fmt.Sprintf("the host gets no secrets from OpenBao, and no certificates but Keylime's, because it has been unattested for more than %s: %s", fleet.FormatLifetime(r.Duration()), cause)
+		if a.Detail == "" {
+			a.setHint("Keylime attests the host again, so the restriction ends at the next poll.", "")
+		}
 	case index.Clock.IsStopped() || index.Outage() != nil:
 		a.Restriction = fmt.Sprintf("the host will be restricted %s after the clock of require_attestation runs again: %s", remaining, cause)
 	default:
-		a.Restriction = fmt.Sprintf("the host will be restricted in %s, unless Keylime attests it by then: %s", remaining, cause)
+		a.Restriction = fmt.Sprintf("the host will be restricted in %s, because %s", remaining, cause)
 	}
 }
 

@@ -11,5 +11,7 @@
 // One rule decides what runs before any host is contacted: each PKI role and policy that a host can use is
 // narrowed to what the host has both now and afterwards. See narrowRole and narrowPolicy.
 //
+// A host's report may cause a warning or a drift, but never an error, which would stop the plan for all hosts.
+//
 // The package performs no I/O. Package snapshot reads the state, and package rollout runs the steps.
 package planner

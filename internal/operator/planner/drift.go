@@ -45,6 +45,9 @@ type Drift struct {
 	// Planned is true if applying the plan fixes the drift, so the operator has nothing to do.
 	Planned bool `json:"-"`
 
+	// Persists is true if the drift keeps a part of the file from taking effect, so the plan must show it.
+	Persists bool `json:"-"`
+
 	// Waiting is true if the drift is expected, and ends by itself.
 	Waiting bool `json:"-"`
 
@@ -74,6 +77,8 @@ type driftCollector struct {
 	// needsTrustRoot is true if the host has retired the root that OpenBao issues from. omen must
 	// not connect to the host until the operator passes that root to --trust-root.
 	needsTrustRoot bool
+
+	isRestricted bool // see staysRestricted
 }
 
 // collectDrift compares a host's report with the file. It checks certificates against the names
@@ -81,6 +86,10 @@ type driftCollector struct {
 func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftCollector {
 	negated := p.argsToNegate(p.host, p.record.LastReport(), grants)
 	dc := &driftCollector{comparison: p.comparison, host: p.host, negatedArgs: negated, joinArgs: append(p.host.JoinArgs(), negated...)}
+	dc.isRestricted = p.staysRestricted()
+	if dc.isRestricted && !p.record.IsBlocked() {
+		dc.addRestrictionDrift(p.observed.Keylime.ForHost(p.name, true))
+	}
 	switch condition.OfRecord(p.record) {
 	case condition.Blocked:
 		p.diff.Blocked = append(p.diff.Blocked, p.host.Name)
@@ -108,7 +117,11 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 			dc.checkCertificate(p.record, reported)
 		}
 	}
-	dc.compareSecrets(p.record.LastReport())
+	if dc.isRestricted || p.record.IsBlocked() {
+		dc.compareSecrets(nil) // the host cannot fetch secrets, so only missing values matter
+	} else {
+		dc.compareSecrets(p.record.LastReport())
+	}
 	return dc
 }
 

@@ -26,6 +26,7 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, roles *rolePlan
 		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
 		case !configured:
 			dc.addJoinDrift(true, "%s has no certificate", cert.Name)
+		case dc.isWithheld(cert.Name):
 		case installed != nil:
 			dc.compareContent(cert, condition.ContentOf(installed), names[cert.Name])
 			dc.compareCommonName(cert.Name, installed, commonNameOf(names[cert.Name]))
@@ -101,6 +102,8 @@ func (dc *driftCollector) checkCertificate(record openbao.Host, reported report.
 	name := reported.Name
 	for _, code := range condition.OfCertificate(facts, dc.observed.Time) {
 		switch {
+		case dc.isWithheld(name):
+		case code == condition.Stopped && dc.isRestricted: // the restriction's hint covers the Keylime agent
 		case code == condition.Expired:
 			dc.addDrift(false, statusHint, "the certificate for %s has expired", name)
 		case code == condition.NotServed && facts.Observed != observed.NotInUse:

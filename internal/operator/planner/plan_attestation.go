@@ -14,7 +14,7 @@ import (
 )
 
 // checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings. It
-// also rejects a new "attest" key if the verifier is known to be too old.
+// only warns about an old verifier, because a host reports that version.
 func (c *comparison) checkKeylimeSupport() {
 	attested := c.fleet.AttestedHosts()
 	if len(attested) > 0 && c.observed.KeylimeUnsupported {
@@ -27,7 +27,7 @@ func (c *comparison) checkKeylimeSupport() {
 	for _, h := range attested {
 		isNew := c.observed.Keylime.Record(h.Name).Settings == nil && c.observed.Keylime.Record(h.PreviousName).Settings == nil
 		if err := keylimestate.CheckVerifierAPI(poll.APIVersion, h.PushAgent); err != nil && isNew {
-			c.Add(h.LineOf("attest"), keylimestatus.OldVerifierHint, "%v", err)
+			c.warnf("%v. %s", err, keylimestatus.OldVerifierHint)
 			return
 		}
 	}
@@ -168,7 +168,7 @@ func needsReset(stored keylimestate.Record) bool {
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current
 // settings, and records a drift otherwise.
 func (p *hostPlanner) recordAttestationDrift(stored keylimestate.Record) {
-	if !p.record.HasLoggedIn() || p.record.IsBlocked() {
+	if !p.record.HasLoggedIn() || p.record.IsBlocked() || p.staysRestricted() {
 		return // collectDrift has already recorded a drift for this host
 	}
 	a := p.observed.Keylime.ForHost(p.name, true)

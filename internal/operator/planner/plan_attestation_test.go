@@ -121,16 +121,16 @@ func TestPushAgentRequiresRuntimePolicy(t *testing.T) {
 	}
 }
 
-func TestNewAttestIsRefusedOnOldVerifier(t *testing.T) {
+func TestNewAttestWarnsAboutOldVerifier(t *testing.T) {
 	for _, tc := range []struct {
 		version, line string
-		refused       bool
-	}{{version: "2.1", line: "attest = true", refused: true}, {version: "2.1", refused: false}, {version: "2.3", line: "attest = true", refused: false}, {version: "2.10", line: "attest = true", refused: false}} {
+		warns         bool
+	}{{version: "2.1", line: "attest = true", warns: true}, {version: "2.1", warns: false}, {version: "2.3", line: "attest = true", warns: false}, {version: "2.10", line: "attest = true", warns: false}} {
 		observed := newObservedWithKeylime(nil)
 		observed.Keylime.Poll.APIVersion = tc.version
-		_, err := Compare(mustParse(t, keylimeFleetFile+tc.line), observed, Options{})
-		if (err != nil) != tc.refused || tc.refused && !strings.Contains(err.Error(), "needs Keylime 7.12.2") {
-			t.Errorf("%+v: got %v", tc, err)
+		warnings := mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, Options{}).Warnings
+		if strings.Contains(strings.Join(warnings, "\n"), "needs Keylime 7.12.2") != tc.warns {
+			t.Errorf("%+v: got %q", tc, warnings)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (o *Observed) EarlierRolePaths(h *fleet.Host) (paths []string) {
 		case !isCertificate:
 		case owner != h.Name && owner != h.PreviousName:
 		case slices.Contains(o.Mounts(), mount):
-		case mayBeConfiguredByHand(h, record, name):
+		case mayBeConfiguredByHand(h, record, name) && !GrantsRole(rules, o.MountOf(name)+"/roles/"+role):
 		case GrantsRole(rules, r.Path):
 			paths = lists.Union(paths, r.Path)
 		}
@@ -130,7 +130,8 @@ func (o *Observed) mayNameOtherMount(policy string) bool {
 }
 
 // mayBeConfiguredByHand reports whether the host has a custom certificate that the file does not list.
-// An operator may have copied omen's rules to issue it from another mount.
+// An operator may have copied omen's rules to issue it from another mount. Only the host's report shows
+// that, so it must not count for a certificate that omen manages in the fleet's current mount.
 func mayBeConfiguredByHand(h *fleet.Host, record openbao.Host, certificate string) bool {
 	_, isReported := record.LastReport().Find(certificate)
 	isListed := slices.ContainsFunc(h.Certificates(), func(cert fleet.Certificate) bool { return cert.Name == certificate })

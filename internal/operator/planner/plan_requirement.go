@@ -34,17 +34,33 @@ func (p *hostPlanner) planRequirement(v visit) {
 		p.warnf("%s is exempt from require_attestation, because %s", h.Name, exemption)
 	}
 	switch {
-	case h.RequireAttestation == fleet.On && exemption == "":
+	case RequiresAttestation(h):
 		p.checkRequirement(h, p.record.LastReport())
 		p.planNewRequirement(v, stored)
 	case stored == nil:
-	case h.RequireAttestation == fleet.Off, h.Attest == fleet.Off:
-		p.planEndOfRequirement(stored)
-	case exemption != "", p.options.Prune:
+	case p.endsRequirement():
 		p.planEndOfRequirement(stored)
 	default:
 		p.warnf(`%s still requires attestation. To stop that, set require_attestation = false or run "omen apply --prune"`, h.Name)
 	}
+}
+
+// RequiresAttestation reports whether the file sets require_attestation for a host that is not exempt.
+func RequiresAttestation(h *fleet.Host) bool {
+	return h.RequireAttestation == fleet.On && h.ExemptionFromRequirement() == ""
+}
+
+// endsRequirement reports whether the plan deletes the host's requirement, if it has one.
+func (p *hostPlanner) endsRequirement() bool {
+	switch h := p.host; {
+	case RequiresAttestation(h):
+		return false
+	case h.RequireAttestation == fleet.Off, h.Attest == fleet.Off:
+		return true
+	case h.ExemptionFromRequirement() != "":
+		return true
+	}
+	return p.options.Prune
 }
 
 func (p *hostPlanner) planEndOfRequirement(stored *keylimestate.RequirementStatus) {
@@ -101,8 +117,8 @@ func (c *comparison) warnIfUnattested(h *fleet.Host, name string, stored *keylim
 	c.warnf("%s is not attested now, because %s. Unless that changes, it is restricted %s", h.Name, keylimestate.DescribeUnattested(cause), when)
 }
 
-// checkRequirement rejects a requirement that OpenBao cannot enforce, or from which the host could
-// not recover. It warns about a name that the host would keep.
+// checkRequirement rejects a requirement that OpenBao cannot enforce. It warns about a name that the host
+// would keep, and about a host that might not recover.
 func (c *comparison) checkRequirement(h *fleet.Host, r *report.Report) {
 	line := h.LineOf("require_attestation")
 	if c.observed.Keylime.Clock == nil {
@@ -112,9 +128,8 @@ func (c *comparison) checkRequirement(h *fleet.Host, r *report.Report) {
 	if !h.Runs(keylimeAgentName) {
 		return // a push agent needs no certificate
 	}
-	if problem := c.handWrittenCertificates(h, r); problem != "" {
-		c.Add(line, "list all of the host's certificates in the fleet file and apply it first, or set require_attestation = false for the host",
-			"%s cannot have require_attestation, because %s. That could keep its Keylime certificate from renewing during a restriction", h.Name, problem)
+	if problem := c.obstacleToRecovery(h, r); problem != "" {
+		c.warnf(`%s may not recover from a restriction, because %s, and its omen-agent is old. Upgrade it with "omen apply --package FILE"`, h.Name, problem)
 	}
 	certs := h.Certificates()
 	kept := certs[slices.IndexFunc(certs, func(cert fleet.Certificate) bool { return cert.Name == keylimeAgentName })]
@@ -127,10 +142,10 @@ func (c *comparison) checkRequirement(h *fleet.Host, r *report.Report) {
 	}
 }
 
-// handWrittenCertificates describes certificates whose names do not come from the fleet's PKI roles,
-// or returns "". An earlier omen-agent abandons a whole renewal if OpenBao denies such a certificate.
-func (c *comparison) handWrittenCertificates(h *fleet.Host, r *report.Report) string {
-	if r == nil {
+// obstacleToRecovery describes certificates whose names do not come from the fleet's PKI roles, if the
+// host's omen-agent would abandon a whole renewal when OpenBao denies one of them. Otherwise it returns "".
+func (c *comparison) obstacleToRecovery(h *fleet.Host, r *report.Report) string {
+	if r == nil || r.Wildcards { // every omen-agent that supports wildcards also supports restrictions
 		return ""
 	}
 	if r.Document == "" {

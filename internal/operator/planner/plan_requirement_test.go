@@ -47,8 +47,8 @@ func TestPlanOfRequirement(t *testing.T) {
 		"now a server":   {lines: requiringLines + "verifier = [\"v.test\"]\nregistrar = [\"v.test\"]\n[host.b]\ntenant = [\"b.test\"]\n", change: withRequirement, want: lifts},
 
 		"old plugin":          {lines: requiring, change: func(in *planInput) { in.keylime.Clock = nil }, want: "needs a newer plugin"},
-		"manual setup":        {lines: requiring, change: withManualConfig, want: "agent.toml was written by hand"},
-		"certificate by hand": {lines: requiring, change: extraCertificate, want: "by-hand was added to agent.toml by hand"},
+		"manual setup":        {lines: requiring, change: withManualConfig, want: requirementPath},
+		"certificate by hand": {lines: requiring, change: extraCertificate, want: requirementPath},
 	}.run(t, withAttestedHost)
 }
 

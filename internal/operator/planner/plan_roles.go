@@ -40,6 +40,7 @@ func (roles *rolePlan) noteIfChanged(certificate string, before, after []string)
 func (p *hostPlanner) planRoles() *rolePlan {
 	roles := &rolePlan{names: map[string][]string{}, successors: map[string]string{}}
 	for _, cert := range p.desiredCertificates(p.host) {
+		cert.Names = p.postponeWildcards(cert)
 		path := p.observed.rolePath(cert)
 		roles.keptPaths = append(roles.keptPaths, path)
 		if role := p.observed.Roles[path]; role != nil {
@@ -59,7 +60,6 @@ func (p *hostPlanner) planRoles() *rolePlan {
 	}
 	roles.added = p.steps.names(aboutAddedNames)
 	roles.removed = p.steps.names(aboutRemovedNames)
-	p.checkWildcardSupport(roles.added)
 	return roles
 }
 

@@ -191,7 +191,9 @@ func (c *comparison) warnAboutIdleAgents() {
 		switch {
 		case condition.OfRecord(record) != "":
 		case slices.Contains(c.options.NamedHosts, h.Name):
-		case notRenewing, condition.IsSilent(record, c.observed.Time):
+		case condition.IsSilent(record, c.observed.Time):
+			names = append(names, h.Name)
+		case notRenewing && !c.observed.Keylime.Requirement(h.Name).IsRestricted():
 			names = append(names, h.Name)
 		}
 	}

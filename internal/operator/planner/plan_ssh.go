@@ -43,8 +43,9 @@ func (p *hostPlanner) decideVisit(roles *rolePlan, boot *BootPlan, drift *driftC
 	}
 	if p.mayHaveJoinedCertificates() {
 		v.removals = drift.removals
-		v.repairs = p.repairs(roles)
+		v.repairs = slices.DeleteFunc(p.repairs(roles), drift.isWithheld)
 		v.renewals = lists.Union(drift.renewals, slices.Concat(roles.changed, p.renewalsToRegister(), v.repairs)...)
+		v.renewals = slices.DeleteFunc(v.renewals, drift.isWithheld)
 	}
 	v.removals = lists.Union(v.removals, p.unreportedRemovals(roles)...)
 	v.joins = p.runsJoin(v)

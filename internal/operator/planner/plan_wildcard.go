@@ -3,12 +3,14 @@
 package planner
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -64,19 +66,32 @@ func (c *comparison) listsName(host, certificate, name string) bool {
 	})
 }
 
-// checkWildcardSupport rejects a new wildcard for an omen-agent that would stop renewing the certificate.
-// A host that has never logged in has no certificate to lose.
-func (p *hostPlanner) checkWildcardSupport(addedNames []CertificateNames) {
-	if !p.record.HasLoggedIn() {
-		return
+// postponeWildcards returns a certificate's names without the new wildcards for which the host's omen-agent
+// would stop renewing it, and records a drift for them. The host keeps the names that they would replace.
+func (p *hostPlanner) postponeWildcards(cert fleet.Certificate) []string {
+	if !p.record.HasLoggedIn() { // the host has no certificate to lose
+		return cert.Names
 	}
 	if p.record.Report != nil && p.record.Report.Wildcards {
-		return
+		return cert.Names
 	}
-	for _, added := range addedNames {
-		if i := slices.IndexFunc(added.Names, wildcard.Is); i >= 0 {
-			p.Add(p.host.LineOf(added.Certificate), `upgrade the plugin and omen-agent first, without the wildcard in the file. To upgrade omen-agent, run "omen apply --package FILE"`,
-				"%s: the omen-agent of %s is too old for the wildcard %s, or has not reported since its upgrade", added.Certificate, p.host.Name, added.Names[i])
-		}
+	var current []string
+	cert.Host = p.name
+	if role := p.observed.Roles[p.observed.rolePath(cert)]; role != nil {
+		current = p.unmovedNames(role)
 	}
+	added := lists.Subtract(lists.Filter(cert.Names, wildcard.Is), current...)
+	if len(added) == 0 {
+		return cert.Names
+	}
+	problem := fmt.Sprintf("%s: omen-agent is too old for the wildcard %s, or has not reported since its upgrade", cert.Name, strings.Join(added, ", "))
+	const hint = `upgrade the plugin, upgrade omen-agent with "omen apply --package FILE", and then run "omen apply" again`
+	replaced := lists.Filter(current, func(name string) bool { return coversName(added, name) })
+	names := lists.Union(lists.Subtract(cert.Names, added...), replaced...)
+	if len(names) == 0 { // the host could not renew a certificate without names either
+		p.warnf("%s: %s. To get that certificate, %s", p.host.Name, problem, hint)
+		return cert.Names
+	}
+	p.diff.Drifts = append(p.diff.Drifts, &Drift{Host: p.host.Name, Problem: problem, Hint: hint, Differs: true, Persists: true})
+	return names
 }

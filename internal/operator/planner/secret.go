@@ -60,6 +60,7 @@ func (c *comparison) checkSecrets() {
 			case c.observed.KV == openbao.KVVersion1:
 				c.Add(h.LineOf("secrets"), "upgrade it: bao kv enable-versioning kv", "%s has secrets, but the KV mount at kv/ has version 1", h.Name)
 				return
+			case c.observed.nameOf(h) == h.Name: // the plan does not rename the host
 			case c.observed.SecretExists[from] && c.observed.isKnownMissing(to):
 				c.Add(h.LineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s. Copy it to the new host name first", h.Name, name)
@@ -75,11 +76,6 @@ func (c *comparison) checkSecrets() {
 // case unless omen can confirm that the old path has no value or that the new path has one. It may
 // lack the permission to check. A host deletes its copy of a secret that has no value in OpenBao.
 func (o *Observed) mayLoseSecret(h *fleet.Host, secret string) bool {
-	_, oldExists := o.Hosts[h.PreviousName]
-	_, newExists := o.Hosts[h.Name]
-	if !oldExists || newExists {
-		return false // the plan does not rename the host
-	}
 	return !o.isKnownMissing(fleet.HostSecretPath(h.PreviousName, secret)) && !o.SecretExists[fleet.HostSecretPath(h.Name, secret)]
 }
 

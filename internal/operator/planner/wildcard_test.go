@@ -83,25 +83,33 @@ func TestUnlistedWildcardStaysOnlyWhileItIsHarmless(t *testing.T) {
 	}
 }
 
-func TestPlanRefusesNewWildcardForOldAgent(t *testing.T) {
-	withoutWildcard := strings.Replace(proxyTable, ", \""+appsWildcard+"\"", "", 1)
+func TestNewWildcardWaitsForCurrentAgent(t *testing.T) {
+	withoutWildcard := strings.Replace(proxyTable, appsWildcard, "old.example.test", 1)
+	const covered = "shop.apps.example.test"
 	for name, tc := range map[string]struct {
 		before string
 		report *openbao.Report
-		want   string
+		want   []string // names after the first one
 	}{
-		"no report":       {before: withoutWildcard, want: "too old for the wildcard"},
-		"old agent":       {before: withoutWildcard, report: &openbao.Report{Report: report.Report{Version: "v9.0.0"}}, want: "too old for the wildcard"},
-		"new agent":       {before: withoutWildcard, report: &openbao.Report{Report: report.Report{Wildcards: true}}},
-		"after downgrade": {before: proxyTable, report: &openbao.Report{}}, // a refusal would prevent the upgrade
+		"no report":       {before: withoutWildcard},
+		"old agent":       {before: withoutWildcard, report: &openbao.Report{Report: report.Report{Version: "v9.0.0"}}},
+		"replaces a name": {before: strings.Replace(proxyTable, appsWildcard, covered, 1), want: []string{covered}},
+		"new agent":       {before: withoutWildcard, report: &openbao.Report{Report: report.Report{Wildcards: true}}, want: []string{appsWildcard}},
+		"after downgrade": {before: proxyTable, report: &openbao.Report{}, want: []string{appsWildcard}},
 	} {
 		o := observedAfter(t, tc.before)
 		record := o.Hosts["proxy"]
 		record.AKName = "00"
 		record.Report = tc.report
 		o.Hosts["proxy"] = record
-		_, err := Compare(parseTables(t, proxyTable), o, Options{})
-		wantErrorText(t, name, err, tc.want)
+		diff := mustCompare(t, parseTables(t, proxyTable), o, Options{Prune: true})
+		for _, change := range diff.Changes() {
+			o.applyChange(change)
+		}
+		warns := slices.ContainsFunc(diff.Drifts, func(d *Drift) bool { return strings.Contains(d.Problem, "too old for the wildcard") })
+		if got := o.Roles[proxyRole].Domains[1:]; !slices.Equal(got, tc.want) || warns == slices.Contains(got, appsWildcard) {
+			t.Errorf("%s: the role has %q, and the plan warns: %t", name, got, warns)
+		}
 	}
 }
 

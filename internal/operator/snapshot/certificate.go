@@ -198,6 +198,7 @@ func (c *Certificate) applyReport(r *openbao.Report) (serial string, needsLookup
 // number is empty if the host has no certificate.
 func (c *Certificate) applyStored(resolver *reportResolver, r *openbao.Report, serial string, stored storedCertificate) {
 	last := *c
+	var installed openbao.IssuedCertificate
 	c.Serial = serial
 	c.NotAfter = time.Time{}
 	c.Estimated = false
@@ -207,9 +208,10 @@ func (c *Certificate) applyStored(resolver *reportResolver, r *openbao.Report, s
 	case resolver.belongsTo(c.PKIRole, stored.cert):
 		c.Revoked = stored.revoked
 		c.NotAfter = stored.cert.NotAfter
+		installed = openbao.IssuedCertificate{NotBefore: stored.cert.NotBefore, NotAfter: stored.cert.NotAfter}
 		c.Installed = new(condition.ContentOf(stored.cert))
 	}
-	if !last.Estimated && last.NotAfter.After(c.NotAfter) {
+	if !last.Estimated && isNewer(last.lastIssued, installed) {
 		c.UninstalledSerial = last.Serial
 	}
 }
@@ -290,11 +292,24 @@ func (idx *roleIndex) assign(issued openbao.IssuedCertificate) {
 		matches = exact
 	}
 	for _, c := range matches {
-		if issued.NotAfter.After(c.NotAfter) {
+		replaces := isNewer(issued, c.lastIssued)
+		if c.Estimated || len(matches) > 1 { // an estimate is an upper bound
+			replaces = issued.NotAfter.After(c.NotAfter)
+		}
+		if replaces {
 			c.NotAfter = issued.NotAfter
 			c.Serial = issued.Serial
 			c.Estimated = len(matches) > 1
 			c.lastIssued = issued
 		}
 	}
+}
+
+// isNewer reports whether a was issued after b. A newer certificate expires first if the ttl was shortened,
+// so the expiry decides only within one second.
+func isNewer(a, b openbao.IssuedCertificate) bool {
+	if a.NotBefore.Equal(b.NotBefore) {
+		return a.NotAfter.After(b.NotAfter)
+	}
+	return a.NotBefore.After(b.NotBefore)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -124,6 +125,14 @@ func (h *Host) Certificate(name string) *Certificate {
 
 // CanRenew reports whether the host has logged in before and is not blocked.
 func (h *Host) CanRenew() bool { return h.HasLoggedIn() && !h.IsBlocked() }
+
+// IsRestricted reports whether OpenBao restricts the host for lack of attestation. It needs [AddAttestations].
+func (h *Host) IsRestricted() bool { return h.Keylime != nil && h.Keylime.Restricted }
+
+// IsWithheld reports whether a restriction keeps the host from renewing a certificate.
+func (h *Host) IsWithheld(c *Certificate) bool {
+	return h.IsRestricted() && !condition.RenewsWhileRestricted(c.Name)
+}
 
 // WantedSecrets returns the secrets that the host fetches, or that the file lists for it.
 func (h *Host) WantedSecrets(file *fleet.Fleet) (secrets []string) {

@@ -18,6 +18,9 @@ type PlanQuery struct {
 	// SkipOtherRoles leaves out the PKI roles of other hosts even if a selected host gains a name. The
 	// result then cannot show that the name is free.
 	SkipOtherRoles bool
+	// KeepReports holds the host records of an earlier read, whose reports replace the current ones. Otherwise,
+	// any host could invalidate a plan by reporting while the operator reads it.
+	KeepReports map[string]openbao.Host
 }
 
 // ForPlan reads the sections that [planner.Compare] needs. An unreadable section stops the client, because a
@@ -32,6 +35,9 @@ func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *planner.Obser
 	o.Time = r.Time
 	o.OnlyHosts = q.Hosts
 	for _, record := range bao.Hosts() { // all records, because any host may own a selected host's TPM
+		if earlier, found := q.KeepReports[record.Name]; found {
+			record.Report = earlier.Report
+		}
 		o.Hosts[record.Name] = record
 	}
 	entries := lists.Filter(file.Hosts, o.Covers)

@@ -103,10 +103,20 @@ func (r *reader) readDocuments() {
 			continue
 		}
 		if _, isRead := r.Documents[h.Report.Document]; !isRead {
-			r.Documents[h.Report.Document] = r.bao.Document(h.Report.Document)
+			r.Documents[h.Report.Document] = r.readReportedDocument(h.Report.Document)
 		}
 	}
 	maps.DeleteFunc(r.Documents, func(_ string, d *joindoc.Document) bool { return d == nil })
+}
+
+// readReportedDocument returns nil for a document that omen cannot parse, because a host can name any stored
+// document. A failed request still stops the client.
+func (r *reader) readReportedDocument(digest string) *joindoc.Document {
+	section := readSection(r.bao, func(bao *openbao.Client) *joindoc.Document { return bao.Document(digest) })
+	if errors.As(section.Err, new(*openbao.Error)) {
+		r.bao.Fail(section.Err)
+	}
+	return section.Value
 }
 
 func (r *reader) readKnownRoots() {

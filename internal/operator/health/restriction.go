@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"fmt"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/shared/alarm"
+)
+
+// checkRestriction adds one finding for a restriction and its cause. The other checks omit its consequences.
+func (c *checker) checkRestriction(h *host) {
+	if !h.IsRestricted() || h.IsBlocked() {
+		return
+	}
+	f := c.add(Problem, StepKeylime, h.Name, "Restricted: %s.", h.Keylime.Restriction)
+	if c.Keylime.Outage() != nil {
+		return // checkKeylime reports that for the whole fleet
+	}
+	if h.Keylime.Detail != "" {
+		f.Message += " " + capitalize(h.Keylime.Detail) + "."
+	}
+	f.withAdviceOf(h.Keylime)
+}
+
+// followsFromRestriction reports whether a restriction can make a host raise an alarm of the given kind.
+func followsFromRestriction(kind string) bool {
+	switch kind {
+	case alarm.KindRenewal, alarm.KindSecret, alarm.KindExpiry, alarm.KindNotServed, "check-in", "revoked":
+		return true
+	}
+	return false
+}
+
+// checkComingRestriction warns about a host whose time is running out. The finding of noteAttestation
+// says how to remove the cause.
+func (c *checker) checkComingRestriction(h *host) {
+	if a := h.Keylime; a != nil && a.Restriction != "" && !a.Restricted {
+		c.add(Warning, StepKeylime, h.Name, "%s.", capitalize(a.Restriction)).isWaiting = a.Waiting
+	}
+}
+
+// checkRequirement finds a require_attestation that the fleet file has, and OpenBao does not enforce.
+func (c *checker) checkRequirement(h *host) {
+	entry := c.File.Find(h.Name)
+	if entry == nil || !planner.RequiresAttestation(entry) {
+		return
+	}
+	if c.Keylime == nil {
+		return // checkKeylime reports that the token may not read the records
+	}
+	const notEnforced = "OpenBao does not enforce require_attestation, which %s sets."
+	switch stored := c.Keylime.Requirement(h.Name); {
+	case c.Keylime.Clock == nil:
+		c.add(Problem, StepKeylime, h.Name, notEnforced, c.File.File).
+			withHint("The plugin is too old. Install its new package on every node first.").withCommand(initCommand + " && " + applyCommand)
+	case stored == nil, c.Keylime.Record(h.Name).Server:
+		c.add(Problem, StepKeylime, h.Name, notEnforced, c.File.File).withCommand(applyCommand)
+	case stored.Duration() != entry.AttestationLimit:
+		c.add(Warning, StepKeylime, h.Name, "require_attestation is %s in OpenBao, but %s in %s.",
+			fleet.FormatLifetime(stored.Duration()), fleet.FormatLifetime(entry.AttestationLimit), c.File.File).withCommand(applyCommand)
+	}
+}
+
+// checkAttestationClock adds a finding if so many hosts are unattested that no further host is restricted.
+func (c *checker) checkAttestationClock() {
+	if c.Keylime == nil || !c.Keylime.Clock.IsStopped() {
+		return
+	}
+	c.addGlobalFinding(Problem, StepKeylime, nil, "The clock of require_attestation has stopped, so no further host is restricted. Too many hosts are unattested: %s.", c.listUnattestedHosts()).
+		withHint("Quarantine or remove the machines that were put away. Otherwise, look for a common cause, such as a wrong policy. The clock then runs again by itself.")
+}
+
+// listUnattestedHosts names the first hosts that are unattested, and neither blocked nor restricted.
+func (c *checker) listUnattestedHosts() string {
+	var names []string
+	for _, h := range c.Keylime.Hosts {
+		switch {
+		case h.Settings == nil, h.ProvenTPMID == "":
+		case !h.Active, h.Requirement.IsRestricted():
+		case h.WhyUnattested() != "":
+			names = append(names, h.Name)
+		}
+	}
+	const maxNames = 10
+	if len(names) > maxNames {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
+	}
+	return strings.Join(names, ", ")
+}
