@@ -120,7 +120,8 @@ func mayLackKeyAccess(hs *hostState) bool {
 }
 
 // logUnverified logs a warning about an unverified certificate. It adds ownerHint if the key's
-// owner was guessed, and returns the updated entry.
+// owner was guessed, and returns the updated entry. omen-agent recognizes the warning by its message,
+// so that a terminal does not show it twice.
 func logUnverified(hs *hostState, unverified UnverifiedCertificate) UnverifiedCertificate {
 	if mayLackKeyAccess(hs) {
 		unverified.Remedy = strings.TrimPrefix(unverified.Remedy+"\n"+ownerHint, "\n")

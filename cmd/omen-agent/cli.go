@@ -96,7 +96,7 @@ func (c *cli) newInvocation(ctx context.Context, command string, stdout, stderr 
 	handler := c.newLogHandler(stderr)
 	// The daemon's messages need their times, and debugging needs every field.
 	if width > 0 && c.LogFormat == "auto" && c.LogLevel != "debug" && command != "run" {
-		handler = sentenceHandler{out: termwrap.NewWriter(stderr, width), level: logLevels[c.LogLevel]}
+		handler = sentenceHandler{out: termwrap.NewWriter(stderr, width), level: logLevels[c.LogLevel], omitsUnverified: printsUnverified(command)}
 	}
 	inv.log = slog.New(handler)
 	inv.ctx = service.WithProgress(ctx, daemon.NewWaitLogger(inv.log))

@@ -19,6 +19,17 @@ type sentenceHandler struct {
 	out   io.Writer
 	level slog.Level
 	attrs []slog.Attr
+
+	omitsUnverified bool // whether the command's own output has the text of unverifiedMessage
+}
+
+// unverifiedMessage is the warning of package install about a certificate that no service presents.
+const unverifiedMessage = "certificate is installed, but not verified"
+
+// printsUnverified reports whether a command lists unverified certificates in its result.
+func printsUnverified(command string) bool {
+	name, _, _ := strings.Cut(command, " ")
+	return name == "join" || name == "renew" || name == "rollback"
 }
 
 // subjectKeys lists the attributes that say what a message is about.
@@ -38,6 +49,9 @@ func (h sentenceHandler) WithGroup(string) slog.Handler { return h }
 
 // Handle implements slog.Handler.
 func (h sentenceHandler) Handle(_ context.Context, r slog.Record) error {
+	if h.omitsUnverified && r.Message == unverifiedMessage {
+		return nil
+	}
 	attrs := slices.Concat(h.attrs, slices.Collect(r.Attrs))
 	var details, causes, hints []string
 	for _, a := range attrs {

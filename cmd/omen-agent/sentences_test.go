@@ -35,3 +35,16 @@ func TestTerminalGetsSentencesUnlessLogIsWanted(t *testing.T) {
 		}
 	}
 }
+
+func TestTerminalShowsUnverifiedCertificateOnce(t *testing.T) {
+	for command, isLogged := range map[string]bool{"join <url> <hash> <profile>": false, "unseal": true} {
+		got := termtest.Capture(t, "dumb", "", func(w io.Writer) {
+			log := (&cli{LogLevel: "info", LogFormat: "auto"}).newInvocation(t.Context(), command, io.Discard, w).log
+			log.Info("started")
+			log.Warn(unverifiedMessage)
+		})
+		if strings.Contains(got, unverifiedMessage) != isLogged {
+			t.Errorf("%s: %q", command, got)
+		}
+	}
+}

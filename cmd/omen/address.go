@@ -6,15 +6,24 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 )
 
-// explainUnsetAddress replaces the error of a connection to OpenBao's default address. It only prints the
-// fleet file's server, because the file's author must not decide where the operator's token goes.
+// explainUnsetAddress replaces an error that an unset BAO_ADDR explains. It only prints the fleet file's
+// server, because the file's author must not decide where the operator's token goes.
 func (s *session) explainUnsetAddress(err error) error {
-	if s.connectedFile == "" || !openbao.FailedAtDefaultAddress(err) {
-		return err
+	switch {
+	case s.connectedFile == "":
+	case openbao.FailedAtDefaultAddress(err):
+		return openbao.UnsetAddressError(err, s.serverInFile())
+	case openbao.LacksAddressAndToken(err):
+		return openbao.NewShellError(err, s.serverInFile())
 	}
-	server := ""
-	if file, readErr := s.readFleet(s.connectedFile); readErr == nil { // without a valid file, the hint has a placeholder
-		server = file.Servers[0]
+	return err
+}
+
+// serverInFile returns "" without a valid fleet file. The hint then has a placeholder.
+func (s *session) serverInFile() string {
+	file, err := s.readFleet(s.connectedFile)
+	if err != nil {
+		return ""
 	}
-	return openbao.UnsetAddressError(err, server)
+	return file.Servers[0]
 }

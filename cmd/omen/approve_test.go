@@ -100,6 +100,10 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	if !strings.Contains(stdout, "Approved web5.") {
 		t.Errorf("approved: %s", stdout)
 	}
+	stdout, _ = runOmenExpect(t, 0, "", "host", "web5")
+	if !strings.Contains(stdout, "waiting: The host was approved") || strings.Contains(strings.ToLower(stdout), "refused") {
+		t.Errorf("before the first login: %s", stdout)
+	}
 	if host := web5.mustLogin(); host != "web5" {
 		t.Errorf("logged in as %q", host)
 	}

@@ -8,10 +8,12 @@ import (
 	"slices"
 	"time"
 
+	"funlab.casa/omen/attest/bootpolicy"
 	hostreport "funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -80,6 +82,17 @@ func needsAttention(c *snapshot.Certificate, now time.Time) bool {
 	return !c.MayBeValid() || isExpired || isUnused || c.Unrecorded || c.Revoked || c.UninstalledSerial != ""
 }
 
+// bootNeedsAttention ignores a host that only lacks Secure Boot, because every fleet monitors that.
+func bootNeedsAttention(h *snapshot.Host) bool {
+	switch {
+	case h.IsBootRefused():
+		return true
+	case h.SignedBoot != nil && !h.SignedBoot.Enforced:
+		return true
+	}
+	return len(lists.Subtract(h.WouldRefuse, string(bootpolicy.SecureBoot))) > 0
+}
+
 // attentionLines describes what the columns of the narrow table leave out, unless it is as expected.
 func attentionLines(h *snapshot.Host, now time.Time) (lines []string) {
 	if h.IsRestricted() {
@@ -88,7 +101,7 @@ func attentionLines(h *snapshot.Host, now time.Time) (lines []string) {
 	if refusal := h.LastRefusal; refusal != nil {
 		lines = append(lines, fmt.Sprintf("login refused %s: %s", formatAgo(refusal.At, now), refusal.Rule))
 	}
-	if h.IsBootRefused() || h.SignedBoot != nil && !h.SignedBoot.Enforced {
+	if bootNeedsAttention(h) {
 		lines = append(lines, "boot: "+formatBootVerdict(h))
 	}
 	for _, c := range h.Certificates {

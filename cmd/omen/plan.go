@@ -118,7 +118,11 @@ func (c *planCommand) Run(s *session) error {
 
 func checkHostsListed(file *fleet.Fleet, names []string) error {
 	for _, name := range names {
-		if file.Find(name) == nil {
+		switch {
+		case file.Find(name) != nil:
+		case strings.HasSuffix(name, ".deb"), strings.HasSuffix(name, ".rpm"):
+			return errhint.Errorf("give each file its own flag: omen apply --package FILE --package FILE", "%w: %s is a package, not a host", errUsage, name)
+		default:
 			return errhint.Errorf("use the names of the [host.NAME] tables in the fleet file", "%w: %s is not in %s", errUsage, name, file.File)
 		}
 	}

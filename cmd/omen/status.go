@@ -84,7 +84,7 @@ func printStatus(w io.Writer, r *health.Report) {
 		level                  health.Level
 		message, hint, command string
 	}
-	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Hint, f.Command} }
+	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Hint, f.ForHosts().Command} }
 	hosts := map[key][]string{}
 	for _, f := range r.Findings {
 		hosts[keyOf(f)] = append(hosts[keyOf(f)], f.Host)
@@ -108,7 +108,7 @@ func printStatus(w io.Writer, r *health.Report) {
 		}
 		termsafe.Fprintf(w, "%s\n", termcolor.Paint(w, color, summary))
 	}
-	if r.Boot.WithoutPolicy > 0 {
+	if r.Boot.CouldUseSigned > 0 {
 		termsafe.Fprintf(w, "note: No boot policy on %s, of which %d could use boot = \"signed\".\n", termsafe.Count(r.Boot.WithoutPolicy, "host"), r.Boot.CouldUseSigned)
 	}
 	for _, f := range r.Findings {
@@ -141,6 +141,6 @@ func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Hint, "\t\t"))
 	}
 	if f.Command != "" {
-		termsafe.Fprintf(w, "\t\t%s\n", f.LabeledCommand())
+		termsafe.Fprintf(w, "\t\t%s\n", f.ForHosts(hosts...).LabeledCommand())
 	}
 }

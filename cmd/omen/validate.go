@@ -5,6 +5,7 @@ package main
 import (
 	"io"
 
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -30,6 +31,7 @@ func (c *validateCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
+	printEach(s.stderr, "warning: %s\n", planner.ProfileWarnings(file))
 	return showResult(s, validateOutput{c.File, len(file.Hosts)}, func(w io.Writer, o validateOutput) {
 		termsafe.Fprintf(w, "%s: ok, %s\n", o.File, termsafe.Count(o.Hosts, "host"))
 	})

@@ -143,6 +143,9 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		case first.OnHost:
 			e.waitForNextSecond()
 			err = e.exitError(e.runOnWeb(first.Command))
+		case commandName(first.Command) == "omen renew":
+			e.waitForNextSecond()
+			err = e.exitError(e.run(first.Command))
 		case first.Command != "":
 			err = e.exitError(e.run(strings.ReplaceAll(first.Command, "KEY=VALUE", "password=second")))
 		}
@@ -153,7 +156,8 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		history = append(history, fmt.Sprintf("%s\n  %s: %v", first.Message, first.Command, err))
 		e.executedHints[commandName(first.Command)] = true
 		// Some commands only show the cause, which the operator must then fix manually.
-		onlyDiagnoses := first.Command == "omen-agent status" || err != nil && first.OnHost
+		runsOnHost := first.OnHost || commandName(first.Command) == "omen renew"
+		onlyDiagnoses := first.Command == "omen-agent status" || err != nil && runsOnHost
 		if (first.Command == "" || onlyDiagnoses) && f.undo != nil && !undone {
 			f.undo(e)
 			undone = true

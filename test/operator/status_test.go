@@ -67,7 +67,7 @@ func TestStatusReportsUncheckedHosts(t *testing.T) {
 	f.Enrol("new", "nginx", "new.test")
 	f.Enrol("manual", "nginx", "manual.test").Renew(fleettest.PKIPath, "manual.nginx", "manual.test")
 	f.Write(report.Path(fleettest.AuthPath, "manual"), map[string]any{"version": "v0.3.0"})
-	runOmen(t, "", "status", "--quiet").expect(10, "old +not checked +The host has sent no report", "new +not checked +The host has not logged in",
+	runOmen(t, "", "status", "--quiet").expect(10, "old +not checked +The host has sent no report", "new +waiting +The host has not logged in",
 		"manual +not checked +The host was set up by hand", "omen-agent doctor", "0 of 3 hosts are healthy")
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 
@@ -106,5 +106,5 @@ func TestStatusFindsHostWithoutRecord(t *testing.T) {
 	got.expect(10, "web +warning +The policy omen-host-web exists, but auth/tpm/host/web does not")
 	got.runHint("omen remove").expect(0)
 	runOmen(t, "", "status").expect(0)
-	runOmen(t, "", "status", "-f", writeFleetFile(t, "[host.web]\nnginx = \"web.test\"\n")).expect(10, "web +problem +auth/tpm/host/web was deleted")
+	runOmen(t, "", "status", "-f", writeFleetFile(t, "[host.web]\nnginx = \"web.test\"\n")).expect(10, "web +warning +The host was removed, but")
 }

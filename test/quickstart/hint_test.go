@@ -239,7 +239,7 @@ func checkNameDriftHints(bao, web, _ *debianHost) {
 
 	bao.mustRun("bao write auth/tpm/role/omen require_resident=true")
 	web.tryRun("omen-agent renew")
-	web.waitForMessage(bao.waitForMessage("omen host web3", "last login was refused").findCommand("omen-agent renew"), "require_resident")
+	bao.waitForMessage(bao.waitForMessage("omen host web3", "last login was refused").findCommand("omen renew"), "require_resident")
 	bao.mustRun("bao write auth/tpm/role/omen require_resident=false")
 	web.mustRun("omen-agent renew")
 }

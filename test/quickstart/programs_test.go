@@ -73,7 +73,7 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 
 	h.WriteFile("/etc/systemd/system/shop.service", shopUnit)
 	h.mustRun("systemctl daemon-reload")
-	wantLines(t, "~ bao  join again on this machine\n"+
+	wantLines(t, "~ bao  update on this machine\n"+
 		"       shop: add shop.example.test\n"+
 		"       spire-client: add bao.example.test", h.mustRun("omen plan; [ $? = 10 ]"))
 	output = h.mustRun("omen apply --yes")

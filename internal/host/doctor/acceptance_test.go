@@ -30,4 +30,9 @@ func testMachineThatHasNotJoined(t *testing.T) {
 	if strings.Count(text, " problem ") != 1 || !strings.Contains(text, "has not joined") || !strings.Contains(text, "will not accept this TPM") {
 		t.Error(text)
 	}
+	d.Only = []string{AcceptanceCheck}
+	text = fmt.Sprint(must.Get(d.Examine(t.Context()))(t))
+	if strings.Contains(text, " problem ") || !strings.Contains(text, "will not accept this TPM") {
+		t.Error(text)
+	}
 }

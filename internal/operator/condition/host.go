@@ -32,6 +32,17 @@ func OfRecord(h openbao.Host) Code {
 	return ""
 }
 
+// joinDue is the time after which the first login of an approved host is late.
+const joinDue = 5 * time.Minute
+
+// IsJoining reports whether a host has just been approved, so that its join command will log in by itself.
+func IsJoining(h openbao.Host, now time.Time) bool {
+	if h.HasLoggedIn() || h.LastRefusal != nil {
+		return false
+	}
+	return h.EnrolmentMethod == "pending" && now.Sub(h.Enrolled) < joinDue
+}
+
 // Conditions of the CAs with which a host verifies OpenBao.
 const (
 	ListenerCAMissing Code = "listener-ca-missing"

@@ -51,6 +51,8 @@ func MisplacedKeyHint(key string) string {
 	switch key {
 	case "server", "shared":
 		return "move it to the top of the file, before the first table"
+	case "hostname", "fqdn":
+		return "use address for the host's address, and a profile such as nginx for the names of a certificate"
 	case "ip":
 		return "use address for the host's address, or add the IP address to the names of a certificate"
 	case "port":

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Commands that several findings recommend.
@@ -44,9 +45,27 @@ func Assess(s *snapshot.Snapshot, file *fleet.Fleet) *Report {
 	if s.HasAllHosts {
 		c.checkMissingHosts()
 	}
+	c.preferRenewalOverSSH()
 	r := newReport(hostNames(c.hosts), c.findings)
 	r.Boot = c.bootCoverage()
 	return r
+}
+
+// preferRenewalOverSSH replaces the command that renews on a host, if the fleet file lets omen connect to it.
+func (c *checker) preferRenewalOverSSH() {
+	for _, f := range c.findings {
+		if f.Command != renewCommand {
+			continue
+		}
+		if entry := c.File.Find(f.Host); entry != nil && entry.MayConnect() {
+			f.Command = remoteRenewCommand(f.Host)
+			f.OnHost = false
+		}
+	}
+}
+
+func remoteRenewCommand(hosts ...string) string {
+	return termsafe.Command(append([]string{"omen", "renew"}, hosts...)...)
 }
 
 // checker holds what the rules derive from a snapshot, and the findings so far.

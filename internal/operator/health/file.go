@@ -7,12 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // compareWithFleetFile finds PKI roles whose names or lifetime differ from the fleet file. Once the
@@ -61,16 +58,12 @@ func (c *checker) checkMissingHosts() {
 	}
 	slices.Sort(expected)
 	for _, name := range slices.Compact(expected) {
-		switch {
+		switch entry := c.File.Find(name); {
 		case enrolled[name]:
-		case c.File.Find(name) != nil && slices.ContainsFunc(c.Bans, func(b *openbao.Ban) bool { return b.Host == name && b.Reason == "deleted" }):
-			c.add(Problem, StepLogin, name, "%s was deleted, so its TPM is banned.", c.HostPath(name)).
-				withHint("If you deleted it on purpose, remove the host from " + c.File.File + " instead.").withCommand(termsafe.Command("omen", "unban", name) + " && " + applyCommand)
-		case c.File.Find(name) != nil:
-			c.add(Problem, StepLogin, name, "%s does not exist, so the host cannot log in.", c.HostPath(name)).withCommand(applyCommand)
+		case entry != nil:
+			c.noteMissingRecord(entry)
 		default:
-			c.add(Warning, StepLogin, name, "The policy %s exists, but %s does not.", attest.HostPolicy(name), c.HostPath(name)).
-				withHint(`If the host is gone, delete its leftovers with "` + termsafe.Command("omen", "remove", name) + `". Otherwise, enrol it from the fleet file.`).withCommand(applyCommand)
+			c.noteLeftoverPolicy(name)
 		}
 	}
 }

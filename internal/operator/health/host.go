@@ -37,13 +37,7 @@ func (c *checker) checkHost(h *host) {
 			withHint("Without a fleet file, assign a role: " + termsafe.Command("bao", "write", c.HostPath(h.Name), "roles=ROLE")).withCommand(applyCommand)
 	}
 	if state == condition.NeverLoggedIn {
-		level := NotChecked
-		if c.Time.Sub(h.Enrolled) > day {
-			level = Problem
-		}
-		c.add(level, StepLogin, h.Name, "The host has not logged in since it was enrolled %s ago.", c.formatAge(h.Enrolled)).
-			withHint(`If omen-agent is already set up, run "omen-agent renew" on the host instead.` +
-				"\nIf its TPM was replaced: " + termsafe.Command("omen", "replace-tpm", h.Name, "TPM_ID")).withCommand(applyCommand)
+		c.noteFirstLogin(h)
 		return
 	}
 	c.checkDocument(h)

@@ -163,6 +163,15 @@ func NextSteps(findings []*Finding) (steps []string) {
 	return steps
 }
 
+// ForHosts returns a copy of the finding whose command names the given hosts, if it accepts several.
+func (f *Finding) ForHosts(hosts ...string) *Finding {
+	shared := *f
+	if f.Command == remoteRenewCommand(f.Host) {
+		shared.Command = remoteRenewCommand(hosts...)
+	}
+	return &shared
+}
+
 // LabeledCommand returns the command with a "Run" label, or "" if there is no command.
 func (f *Finding) LabeledCommand() string {
 	switch {

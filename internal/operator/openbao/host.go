@@ -100,6 +100,14 @@ type Refusal struct {
 	Detail string    `json:"detail"`
 }
 
+// precedes reports whether the refusal is older than an enrolment. Both times are in whole seconds.
+func (r *Refusal) precedes(enrolled time.Time) bool {
+	if attest.Rule(r.Rule) == attest.RulePending {
+		return !r.At.After(enrolled)
+	}
+	return r.At.Before(enrolled)
+}
+
 // IsBootRefused reports whether a boot check has refused the host's last login.
 func (h Host) IsBootRefused() bool {
 	rules := []attest.Rule{attest.RuleBootPolicy, attest.RuleEventLog, attest.RulePCRSelection}
@@ -142,6 +150,9 @@ func (c *Client) decodeHost(name string, fields Fields) Host {
 	h.Name = name
 	if h.Report != nil && h.Report.Check() != nil {
 		h.Report = nil
+	}
+	if h.LastRefusal != nil && h.LastRefusal.precedes(h.Enrolled) {
+		h.LastRefusal = nil
 	}
 	// The host needed a valid token to send its report. If the report is too recent for a token
 	// from LastSeen, OpenBao has lost the time of a later login.

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/url"
+	"os"
 	"strings"
 
 	"github.com/openbao/openbao/api/v2"
@@ -22,8 +23,20 @@ const defaultAddress = "https://127.0.0.1:8200"
 // response.
 func FailedAtDefaultAddress(err error) bool {
 	request, ok := errors.AsType[*url.Error](err)
-	return ok && IsUnreachable(err) && strings.HasPrefix(request.URL, defaultAddress+"/") &&
-		api.ReadBaoVariable(api.EnvVaultAddress) == "" && api.ReadBaoVariable(api.EnvVaultAgentAddr) == ""
+	return ok && IsUnreachable(err) && strings.HasPrefix(request.URL, defaultAddress+"/") && isAddressUnset()
+}
+
+func isAddressUnset() bool {
+	return api.ReadBaoVariable(api.EnvVaultAddress) == "" && api.ReadBaoVariable(api.EnvVaultAgentAddr) == ""
+}
+
+// LacksAddressAndToken reports whether err is about a missing token while BAO_ADDR is not set, as in a new shell.
+func LacksAddressAndToken(err error) bool { return errors.Is(err, errNoToken) && isAddressUnset() }
+
+// NewShellError explains an error for which [LacksAddressAndToken] is true. "bao login" needs the address too.
+func NewShellError(err error, server string) error {
+	_, statErr := os.Stat(dial.PackagedCertFile)
+	return errhint.Errorf(exportHint(server, statErr == nil)+"\nThen "+errhint.Of(err), "BAO_ADDR is not set, and there is %w", errNoToken)
 }
 
 // UnsetAddressError explains an error for which [FailedAtDefaultAddress] is true. server is the address
@@ -32,6 +45,10 @@ func UnsetAddressError(err error, server string) error {
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err
 	}
+	return errhint.Errorf(exportHint(server, presentsPackagedCert(err)), "BAO_ADDR is not set, and omen cannot %w", &Error{Verb: "use the default address", Path: defaultAddress, Err: err})
+}
+
+func exportHint(server string, hasPackagedCert bool) string {
 	hint := "set it to your OpenBao's address: "
 	command := []string{"export", "BAO_ADDR=https://HOST:8200"}
 	if server != "" {
@@ -41,12 +58,12 @@ func UnsetAddressError(err error, server string) error {
 	caHint := ""
 	switch {
 	case api.ReadBaoVariable(api.EnvVaultCACert) != "":
-	case presentsPackagedCert(err):
+	case hasPackagedCert:
 		command = append(command, "BAO_CACERT="+dial.PackagedCertFile)
 	default:
 		caHint = "\nUnless this machine trusts OpenBao's certificate, also set BAO_CACERT to the file with its CA"
 	}
-	return errhint.Errorf(hint+termsafe.Command(command...)+caHint, "BAO_ADDR is not set, and omen cannot %w", &Error{Verb: "use the default address", Path: defaultAddress, Err: err})
+	return hint + termsafe.Command(command...) + caHint
 }
 
 func presentsPackagedCert(err error) bool {

@@ -253,7 +253,7 @@ func TestCompareScenarios(t *testing.T) {
 				observed.Hosts["web3"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.setRole("pki_int/roles/web3.backup", map[string]any{"server_flag": true, "allowed_domains": []any{"backup.test"}})
 				observed.Policies["web3"] = "path \"pki_int/sign/web3.backup\" { capabilities = [\"update\"] }\n"
-			}, want: []string{"~ web3  shop: add web3.test; shop-client: add web3.test", foreignRule}}, // the host was set up manually, so it does not join again
+			}, want: []string{"~ web3  shop: add web3.test; shop-client: add web3.test", profileWarning("shop"), profileWarning("shop-client"), foreignRule}}, // the host was set up manually, so it does not join again
 			{file: serverLine + "[host.web3]\ntpm = \"" + tpmA + "\"\nshop = \"web3.test\"\n", want: []string{
 				"web3 can still request web3.test for shop-client. To remove that, run \"omen apply --prune\"", foreignRule,
 			}},
@@ -271,10 +271,10 @@ func TestCompareScenarios(t *testing.T) {
 			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", mutate: func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, Roles: []string{"omen"}, LastSeen: time.Now()}
 				observed.Policies["a"] = strings.TrimPrefix(observed.Policies["a"], joiningMarker)
-			}, want: []string{"~ a  join again over SSH (root@a); apache: add a.test"}},
+			}, want: []string{"~ a  update over SSH (root@a); apache: add a.test"}},
 			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\n", want: []string{"~ a  finish joining over SSH (root@a)"}},
 			{file: serverLine + "[host.a]\nnginx=[\"a.test\"]\napache=[\"a.test\"]\nshop=[\"a.test\"]\n", options: Options{NoSSH: true}, want: []string{
-				"~ a  shop: add a.test", "a has a new profile and must join again: run \"omen join-command nginx apache shop\" here, then run its output on the host",
+				"~ a  shop: add a.test", profileWarning("shop"), "a has a new profile and must join again: run \"omen join-command nginx apache shop\" here, then run its output on the host",
 				"the version of omen-agent on a is unknown. It must be newer than v0.2 to support shop",
 			}},
 		},

@@ -56,7 +56,7 @@ func (d *HostDiff) describeAction() string {
 	case d.SSH == "":
 		return ""
 	case d.Rejoin:
-		return "join again" + via
+		return "update" + via
 	case d.firstJoin:
 		return "finish joining" + via
 	case len(d.Renewals) > 0:

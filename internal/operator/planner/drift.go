@@ -95,7 +95,7 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 		p.diff.Blocked = append(p.diff.Blocked, p.host.Name)
 		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", p.host.Name), "the host is %s", p.record.State)
 	case condition.NeverLoggedIn:
-		dc.addJoinDrift(false, "the host has not joined yet")
+		dc.addJoinDrift(false, "the host has not joined yet").Waiting = condition.IsJoining(p.record, p.observed.Time)
 	case condition.Unreported:
 		p.diff.Unreported = append(p.diff.Unreported, p.host.Name)
 		dc.compareSettings(new(report.Report))
@@ -131,11 +131,12 @@ func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...an
 	return drift
 }
 
-func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) {
+func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) *Drift {
 	dc.needsJoin = dc.needsJoin || differs
 	drift := dc.addDrift(differs, joinHint(dc.joinArgs), format, args...)
 	drift.JoinArgs = dc.joinArgs
 	dc.fixedByJoin = append(dc.fixedByJoin, drift)
+	return drift
 }
 
 // addRenewalDrift records a drift that renewing the named certificate fixes.

@@ -36,7 +36,7 @@ func newObservedWithServingHost(t *testing.T) *Observed {
 }
 
 func TestCompareReportsDrift(t *testing.T) {
-	const wantRejoin, wantRenewal = "~ a  join again over SSH (root@a)", "~ a  renew nginx over SSH (root@a)"
+	const wantRejoin, wantRenewal = "~ a  update over SSH (root@a)", "~ a  renew nginx over SSH (root@a)"
 	type record = *openbao.Host
 	for name, tc := range map[string]struct {
 		file        string // lines to append to the host's table
@@ -195,7 +195,7 @@ func onlyDrift(t *testing.T, diff *Diff) *Drift {
 }
 
 func TestNoVersionWarningIfPlanInstallsPackage(t *testing.T) {
-	file := mustParse(t, serverLine+"[host.a]\nshop = [\"a.test\"]\n")
+	file := mustParse(t, serverLine+"[host.a]\nshop = [\"a.test\"]\n[profile.shop.service]\nunit = \"shop.service\"\n")
 	for version, want := range map[string]int{"": 1, "0.3.0": 0} {
 		if diff := mustCompare(t, file, newEmptyObserved(), Options{Version: version}); len(diff.Warnings) != want {
 			t.Errorf("package %q: %q", version, diff.Warnings)

@@ -69,6 +69,12 @@ func (c *comparison) argsToNegate(h *fleet.Host, r *report.Report, grants grantP
 	return args
 }
 
+// The notes about a new root in a system trust store. Each fits one line of a terminal.
+const (
+	newTrustNote    = "trust: restart programs afterwards. Browsers have their own stores"
+	domainLimitNote = "trust: the domain limit breaks Mbed TLS, and Java and Erlang ignore it"
+)
+
 // describeNewTrust adds a line to the plan if the host will start to trust the fleet's root, with
 // warnings about the limits of that trust.
 func (p *hostPlanner) describeNewTrust(step *Step) {
@@ -81,9 +87,9 @@ func (p *hostPlanner) describeNewTrust(step *Step) {
 		warning = fmt.Sprintf(", for any name (%s)", program.AnyNameWarning)
 	}
 	step.announce(aboutSettings, "add the root CA to the system trust store%s", warning)
-	p.diff.Warnings = lists.Union(p.diff.Warnings, "trust: "+program.TrustVisibilityNote)
+	p.diff.Warnings = lists.Union(p.diff.Warnings, newTrustNote)
 	if slices.ContainsFunc(p.observed.PKI.Roots(), issuer.HasDNSConstraints) {
-		p.diff.Warnings = lists.Union(p.diff.Warnings, "trust: "+program.NameConstraintsNote)
+		p.diff.Warnings = lists.Union(p.diff.Warnings, domainLimitNote)
 	}
 }
 

@@ -58,11 +58,11 @@ func newObservedWithSettings(t *testing.T, lines string) *Observed {
 
 func TestCompareSecretsAndTrust(t *testing.T) {
 	const (
-		wantRejoin       = "~ a  join again over SSH (root@a)"
+		wantRejoin       = "~ a  update over SSH (root@a)"
 		secretLine       = "secrets = [\"restic\"]\n"
 		trustLine        = "trust = true\n"
 		trustChangeNote  = "trust: " + program.TrustChangeNote
-		trustReachNote   = "trust: " + program.TrustVisibilityNote
+		trustReachNote   = newTrustNote
 		trustAnyNameLine = "trust = \"any name\"\n"
 	)
 	setSecretState := func(s report.SecretState) func(*Observed) {
@@ -166,7 +166,7 @@ func TestTrustCaveatsAppearOncePerPlan(t *testing.T) {
 	must.OK(t, err)
 	observed.PKI.Root = string(listenerca.CertificatePEM(der))
 	file := mustParse(t, oneHostFile+"trust = true\n[host.b]\nnginx = \"b.example.test\"\ntrust = true\n")
-	want := []string{"trust: " + program.TrustVisibilityNote, "trust: " + program.NameConstraintsNote}
+	want := []string{newTrustNote, domainLimitNote}
 	got := lists.Filter(mustCompare(t, file, observed, Options{}).Warnings, func(note string) bool { return strings.HasPrefix(note, "trust: ") })
 	if !slices.Equal(got, want) {
 		t.Errorf("the notes are %q, want %q", got, want)

@@ -3,7 +3,6 @@
 package planner
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -158,27 +157,6 @@ func isKnownWithoutService(name string, r *report.Report) bool {
 	cert, _ := program.CertificateByName(name)
 	resolved, err := fleet.ResolveSettings(nil, []string{cert.Profile})
 	return err == nil && !resolved.Certificates[0].HasService()
-}
-
-// explainCustomProfiles spells out a new key that is neither a setting nor a known profile, because it
-// may be a mistake.
-func (p *hostPlanner) explainCustomProfiles(step *Step, roles *rolePlan) {
-	for _, profile := range p.host.Programs {
-		isNew := slices.ContainsFunc(roles.added, func(n CertificateNames) bool {
-			return n.Certificate == profile.Name && len(n.Names) == len(profile.Names)
-		})
-		if !isNew || program.IsBuiltIn(profile.Name) || p.host.HasProfile(profile.Name) {
-			continue
-		}
-		if fleet.MisplacedKeyHint(profile.Name) != "" || !strings.Contains(profile.Names[0], ".") {
-			step.announce(aboutSettings, "%s: a certificate for the DNS name %s, which needs a custom profile %q on the host", profile.Name, profile.Names[0], profile.Name)
-		}
-		if hint := fleet.MisplacedKeyHint(profile.Name); hint != "" {
-			p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%q is read as the name of a profile, and is not a setting: %s", profile.Name, hint))
-		} else if builtIn := program.Aliases[profile.Name]; builtIn != "" {
-			p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%q is not a built-in profile: did you mean %s?", profile.Name, builtIn))
-		}
-	}
 }
 
 // warnAboutIdleAgents names the hosts on which omen-agent may have been stopped. The plan does not start

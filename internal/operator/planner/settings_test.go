@@ -48,6 +48,7 @@ func TestMistakesAreCaughtInThePlan(t *testing.T) {
 	for text, want := range map[string]string{
 		`key = "file"`:                             "set key in [host.NAME.PROFILE]",
 		`lifetime = "7d"`:                          "a certificate for the DNS name 7d",
+		`grafana = "g.test"`:                       "define [profile.grafana]",
 		`mysql = "db.test"`:                        "did you mean mariadb?",
 		`hook = "/usr/bin/x"`:                      "service.reload",
 		`alarm = "ops@example.test"`:               "[defaults.alarm]",
