@@ -70,7 +70,8 @@ test-fresh: root ## run each of the README's commands on the last commit, in a n
 
 # The VM tests run only on amd64.
 VM = $(filter amd64,$(shell $(GO) env GOARCH))
-PARTS = install manual keylime services faults crashes e2e core $(if $(filter 1,$(FULL)),tools $(if $(VM),guests))
+# The part versions downloads a third party's build of OpenBao, which BAO rules out.
+PARTS = install manual keylime services faults crashes e2e core $(if $(filter 1,$(FULL)),tools $(if $(BAO),,versions) $(if $(VM),guests))
 
 test-long: root servers build packages ## run the slow tests on a sample of their matrices (needs root; about an hour on two cores) [FULL=1] [SAMPLE=number] [PARTS="keylime core"]
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent ./test/soak/soaker

@@ -23,6 +23,7 @@ part_of() {
 	test/faults/* | test/breakage/*) echo faults ;;
 	test/boot/* | test/systemd/* | test/takeover/* | test/truststore/*) echo services ;;
 	test/cmd/demo/*) echo install ;;
+	internal/testutil/scenarios/versions_*) echo versions ;;
 	*keylime* | test/quickstart/readme_* | test/guide/* | internal/testutil/*) echo keylime ;;
 	test/quickstart/howto_* | test/authdocs/* | test/settings/*) echo manual ;;
 	test/quickstart/* | test/install/* | test/cluster/*) echo install ;;
@@ -60,6 +61,7 @@ prepare() {
 		build_releases
 		test/setup/debian-root.sh debian-root # also installs dnf
 		;;
+	versions) test/setup/setup.sh versions ;;
 	faults | crashes | e2e | core) ;;
 	*) die "there is no part named $1; test/README.md lists the parts" ;;
 	esac

@@ -1,10 +1,11 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 #
-# Usage: setup.sh [demo|test]
+# Usage: setup.sh [demo|test|versions]
 #
 # Installs what the demo or the tests (the default) need, and links it into .cache/. Everything
 # that can be checked is checked before the first change. A second run does nothing.
+# "versions" installs what the demo needs, and the oldest OpenBao that Omen supports.
 #
 # BAO         an OpenBao binary to use instead of the one in requirements-openbao.txt.
 # OMEN_CACHE  where downloads are kept (default /var/cache/omen). Service users must be able to
@@ -38,9 +39,9 @@ download_modules() {
 main() {
     local purpose=${1:-test} lists=("$here/packages-demo.txt")
     case $purpose in
-    demo) ;;
+    demo | versions) ;;
     test) lists+=("$here/packages-test.txt") ;;
-    *) die "unknown argument $purpose" "run setup.sh demo, or setup.sh test" ;;
+    *) die "unknown argument $purpose" "run setup.sh with demo, test or versions" ;;
     esac
 
     check_go
@@ -60,6 +61,7 @@ main() {
         install_program promtool prometheus
         install_program qemu-aarch64-static qemu-user-static
     fi
+    if [[ $purpose == versions ]]; then install_oldest_openbao; fi
     echo "setup: ready"
 }
 

@@ -111,8 +111,11 @@ func (t Tools) Version(ctx context.Context) (string, error) {
 }
 
 // Bao returns the path of the OpenBao binary that "make setup" provided, which is either the
-// default or the binary given in $BAO.
+// default or the binary given in $BAO. $OMEN_BAO overrides it.
 func (t Tools) Bao() (string, error) {
+	if fromEnv := os.Getenv("OMEN_BAO"); fromEnv != "" {
+		return filepath.Abs(fromEnv)
+	}
 	path, err := filepath.EvalSymlinks(filepath.Join(t.Module, ".cache", "bao"))
 	if err != nil {
 		return "", fmt.Errorf("find OpenBao: %w: run make setup", err)
