@@ -23,16 +23,18 @@ const (
 	attestationTimeout = time.Minute
 )
 
-// RebootAuthHost reboots the host auth with its original firmware and Secure Boot policy.
-func RebootAuthHost(ctx context.Context, env *Env) (string, error) {
+// rebootAuthHost reboots the host auth with its original firmware, Secure Boot policy and program.
+func (env *Env) rebootAuthHost(ctx context.Context) error {
 	if err := env.agent.Reboot(ctx); err != nil {
-		return "", err
+		return err
 	}
 	if err := measureFirmware(env.Auth); err != nil {
-		return "", err
+		return err
 	}
-	err := poll(ctx, func(ctx context.Context) error { return env.checkServed(ctx, env.Endpoints()[2]) })
-	return "the PCRs have their approved values again, and the Keylime agent is running", err
+	if err := poll(ctx, func(ctx context.Context) error { return env.checkServed(ctx, env.Endpoints()[2]) }); err != nil {
+		return err
+	}
+	return env.agent.Measure(allowedProgram)
 }
 
 // StorePolicy creates a runtime policy that allows the programs of host auth.
@@ -44,7 +46,7 @@ func StorePolicy(ctx context.Context, env *Env) (string, error) {
 		return "", err
 	}
 	output, err := env.runAsOperator(ctx, 0, "omen runtime-policy create "+policyName+" programs.sha256")
-	return "the list has the checksum of auth's only program, " + allowedProgram + "\n" + output, err
+	return commandLine(output), err
 }
 
 // WaitForAttestation starts "omen-agent run" on host spire, and waits until Keylime attests host
@@ -62,9 +64,9 @@ func WaitForAttestation(ctx context.Context, env *Env) (string, error) {
 		return "", err
 	}
 	if want := fmt.Sprintf("attested by Keylime (policy %q)", policyName); !strings.Contains(output, want) {
-		return "", fmt.Errorf("omen apply did not print %s:\n%s", want, output)
+		return "", fmt.Errorf("omen apply did not print %s", want)
 	}
-	return "spire now polls Keylime, every second instead of every minute\n" + output, nil
+	return "in this demo, spire polls Keylime every second instead of every minute", nil
 }
 
 // CheckStillAttested checks that the verifier's attestation count keeps rising, and that Omen
@@ -74,15 +76,14 @@ func CheckStillAttested(ctx context.Context, env *Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	after, err := env.waitForAgentStatus(ctx, func(status agentStatus) bool { return status.Status == "PASS" && status.Count > before.Count })
+	_, err = env.waitForAgentStatus(ctx, func(status agentStatus) bool { return status.Status == "PASS" && status.Count > before.Count })
 	if err != nil {
 		return "", err
 	}
 	if err := env.waitForHostState(ctx, "active", "attested"); err != nil {
 		return "", err
 	}
-	hosts, err := env.runAsOperator(ctx, 0, "omen hosts")
-	return fmt.Sprintf("the verifier's attestation count has risen from %d to %d\n%s", before.Count, after.Count, hosts), err
+	return env.runAsOperator(ctx, 0, "omen hosts")
 }
 
 // ViolatePolicy simulates running a file on host auth that the runtime policy does not allow. It
@@ -98,7 +99,7 @@ func ViolatePolicy(ctx context.Context, env *Env) (string, error) {
 	if !strings.HasSuffix(failed.Event, "not_in_allowlist") {
 		return "", fmt.Errorf("the verifier failed auth for another reason: %s", failed.Event)
 	}
-	return "/tmp/miner is measured into PCR 10, and the verifier fails auth: " + failed.Event, nil
+	return "the verifier reports " + failed.Event, nil
 }
 
 // WaitForQuarantine waits until host auth is quarantined, and checks that the host cannot renew.
@@ -110,8 +111,27 @@ func WaitForQuarantine(ctx context.Context, env *Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	hosts, err := env.runAsOperator(ctx, 0, "omen hosts; omen host auth")
-	return "omen-agent renew on auth: " + rejection + "\n" + hosts, err
+	if _, err := env.runAsOperator(ctx, 0, "omen host auth"); err != nil {
+		return "", err
+	}
+	hosts, err := env.runAsOperator(ctx, 0, "omen hosts")
+	return rejection + "\n" + excerpt(hosts, testnet.Auth), err
+}
+
+// EndQuarantine reboots and enables host auth. It checks that the host is attested and can renew again.
+func EndQuarantine(ctx context.Context, env *Env) (string, error) {
+	if err := env.rebootAuthHost(ctx); err != nil {
+		return "", err
+	}
+	output, err := env.runAsOperator(ctx, 0, "omen enable auth --yes")
+	if err != nil {
+		return "", err
+	}
+	if err := env.waitForHostState(ctx, "active", "attested"); err != nil {
+		return "", err
+	}
+	_, err = Renew(ctx, env.Auth, 0)
+	return commandLine(output), err
 }
 
 // An agentStatus is the verifier's attestation status for one Keylime agent.

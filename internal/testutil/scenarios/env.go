@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/util/termwrap"
@@ -22,9 +21,12 @@ type Env struct {
 	// Only [FleetSteps] sets the following fields.
 	operator *testnet.Operator
 	agent    *testnet.KeylimeAgent // runs on Auth
+	// transcript holds the operator's commands of the current step, with their whole output.
+	transcript []exchange
 }
 
-// A Step is one step of a scenario. Run returns a short summary of what it observed.
+// A Step is one step of a scenario. Run returns a short summary of what it observed, or ""
+// if the name says it all.
 type Step struct {
 	Name string
 	Run  func(context.Context, *Env) (string, error)
@@ -50,22 +52,29 @@ func ManualSteps() []Step {
 	}
 }
 
-// RunSteps runs steps in order, and prints the name, summary and duration of each to out. It stops
-// at the first error.
+// RunSteps runs steps in order, and prints the name and summary of each to out. It stops at the
+// first error, and then prints the whole output of the operator's commands in that step.
 func (env *Env) RunSteps(ctx context.Context, out io.Writer, steps []Step) error {
-	start := time.Now()
-	for i, step := range steps {
-		stepStart := time.Now()
-		fmt.Fprintf(out, "%2d  %s\n", i+1, step.Name)
+	for _, step := range steps {
+		fmt.Fprintf(out, "* %s\n", step.Name)
+		env.transcript = nil
 		summary, err := step.Run(ctx, env)
 		if err != nil {
-			return fmt.Errorf("step %d, %s: %w", i+1, step.Name, err)
+			for _, e := range env.transcript {
+				printIndented(out, operatorPrompt+e.command+"\n"+e.output)
+			}
+			return fmt.Errorf("%s: %w", step.Name, err)
 		}
-		wrapped := termwrap.NewWriter(out, termwrap.Width(out))
-		fmt.Fprintf(wrapped, "    %s  (%.1f s)\n", strings.ReplaceAll(summary, "\n", "\n    "), time.Since(stepStart).Seconds())
+		printIndented(out, summary)
 	}
-	fmt.Fprintf(out, "\n%d steps in %.0f s\n", len(steps), time.Since(start).Seconds())
 	return nil
+}
+
+func printIndented(out io.Writer, text string) {
+	wrapped := termwrap.NewWriter(out, termwrap.Width(out))
+	for line := range strings.Lines(text) {
+		fmt.Fprintf(wrapped, "    %s\n", strings.TrimSuffix(line, "\n"))
+	}
 }
 
 // Close shuts down the test network, if a step has created it.

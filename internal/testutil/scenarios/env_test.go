@@ -12,7 +12,7 @@ import (
 // runSteps runs steps in a new environment, which is closed when the test ends.
 func runSteps(t *testing.T, steps []Step) *Env {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute) // emulated programs need ten on a busy machine
 	env := &Env{}
 	t.Cleanup(func() {
 		cancel()
@@ -20,12 +20,8 @@ func runSteps(t *testing.T, steps []Step) *Env {
 			t.Error(err)
 		}
 	})
-	for _, step := range steps {
-		summary, err := step.Run(ctx, env)
-		if err != nil {
-			t.Fatalf("%s: %v\n%s", step.Name, err, env.Network.TailLogs(20))
-		}
-		t.Logf("%s: %s", step.Name, summary)
+	if err := env.RunSteps(ctx, t.Output(), steps); err != nil {
+		t.Fatalf("%v\n%s", err, env.Network.TailLogs(20))
 	}
 	return env
 }

@@ -6,14 +6,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/internal/testutil/testnet"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // fleetFile is the demo's fleet.toml. The table for host auth comes last, so that a step can append
@@ -27,7 +25,9 @@ registrar       = ["registrar.keylime.funlab.casa"]
 tenant          = ["tenant.keylime.funlab.casa"]
 auto_quarantine = true
 
-[host.auth]
+` + authTable
+
+const authTable = `[host.auth]
 address       = "10.10.2.70"
 agent         = ["agent.keylime.funlab.casa"]
 agent_version = "0.2.9"
@@ -35,39 +35,6 @@ attest        = "base"
 `
 
 const bootSetting = "boot          = \"enforce\"\n"
-
-// FleetSteps returns the steps of the demo. They start with two hosts on which Keylime is only
-// installed, and end with working attestation. The operator uses only omen and one fleet.toml.
-func FleetSteps() []Step {
-	return []Step{
-		{"Two hosts start, each with its own TPM", StartFleetHosts},
-		{"OpenBao starts on spire, with no hosts enrolled", StartFreshOpenBao},
-		{"Keylime is installed, without certificates", InstallStockKeylime},
-		{"The operator sets up OpenBao", InitFleet},
-		{"The operator describes the hosts in fleet.toml", PlanFleet},
-		{"Both hosts join, and Keylime starts", ApplyFleet},
-		{"keylime_tenant connects to the verifier and the registrar with mTLS", QueryAsTenant},
-		{"Keylime rejects the agent's server certificate as a client certificate", CheckServerCertRejected},
-		{"Keylime rejects another service's client certificate from the server CA", CheckForeignClientRejected},
-		{"A host that was not approved gets no certificate", CheckUnapprovedHostRejected},
-		{"The operator enforces the boot measurements of auth", EnforceBoot},
-		{"auth gets no certificate after its boot measurements change", CheckChangedPCRRejected},
-		{"The operator sees which measurement changed", ShowAuthHost},
-		{"auth reboots with its approved configuration", RebootAuthHost},
-		{"The operator stores a runtime policy in the verifier", StorePolicy},
-		{"Omen adds auth to the verifier, and Keylime attests it", WaitForAttestation},
-		{"Both hosts renew their certificates", RenewAgain},
-		{"auth is still attested", CheckStillAttested},
-		{"The operator gives auth a secret, for as long as it is attested", RequireAttestation},
-		{"A user breaks attestation without proof, and auth loses its secret", StopAttestation},
-		{"auth is rebooted and attested again, and gets its secret back", ResumeAttestation},
-		{"auth runs a program that the policy does not allow", ViolatePolicy},
-		{"Omen quarantines auth", WaitForQuarantine},
-	}
-}
-
-// terminalWidth leaves room for the indentation of the demo's steps in 80 columns.
-const terminalWidth = 76
 
 // exitDrift is the exit code of "omen plan" when it finds drift. exitPending is the exit code of
 // "omen-agent join --no-wait" while approval is pending.
@@ -88,10 +55,7 @@ func StartFleetHosts(ctx context.Context, env *Env) (summary string, err error) 
 	if env.Auth, err = env.Network.AddRemoteHost(ctx, testnet.Auth, testnet.AuthIP); err != nil {
 		return "", err
 	}
-	if err := measureFirmware(env.Auth); err != nil {
-		return "", err
-	}
-	return fmt.Sprintf("spire is %s and auth is %s, in private namespaces with real paths and ports", env.Spire.IP, env.Auth.IP), nil
+	return "", measureFirmware(env.Auth)
 }
 
 // measureFirmware extends PCR 0, as the firmware does at each boot.
@@ -109,7 +73,7 @@ func StartFreshOpenBao(ctx context.Context, env *Env) (summary string, err error
 	if env.operator, err = env.Network.NewOperator(ctx); err != nil {
 		return "", err
 	}
-	return testnet.BaoAddress + ": raft, static seal; the plugin is installed, and the operator can reach auth over SSH", env.operator.SetUpSSH(ctx, env.Auth)
+	return "", env.operator.SetUpSSH(ctx, env.Auth)
 }
 
 // InstallStockKeylime installs Keylime with its stock configuration, and a real agent on host auth.
@@ -131,23 +95,11 @@ func InstallStockKeylime(ctx context.Context, env *Env) (summary string, err err
 	if err := env.Auth.WriteLocalConfig([]testnet.Certificate{certificate}); err != nil {
 		return "", err
 	}
-	agent := "Keylime's Python agent, adapted to behave like the Rust agent 0.2.9"
+	agent := "Keylime's Python agent, adapted to act like the Rust agent 0.2.9"
 	if os.Getenv(testnet.RustAgentEnv) != "" {
 		agent = "Keylime's Rust agent"
 	}
-	return "Keylime has its stock configuration; agent.toml only names the software TPM and starts Keylime without systemd\n" +
-		"auth has " + agent + ", which shares one TPM with omen-agent", nil
-}
-
-// runAsOperator runs a shell command as the operator, and returns a transcript with the prompt, the
-// command and what a terminal shows of its stdout. An exit code other than wantCode is an error.
-func (env *Env) runAsOperator(ctx context.Context, wantCode int, command string) (string, error) {
-	inTerminal := fmt.Sprintf("stty cols %d -onlcr; { %s; } 2>&3 3>&-", terminalWidth, command)
-	result, err := env.operator.Run(ctx, "TERM=dumb "+termsafe.Command("script", "-qec", inTerminal, "/dev/null")+" 3>&2")
-	if err == nil && result.Code != wantCode {
-		err = result.ExitCodeError(env.Spire, wantCode)
-	}
-	return "spire# " + command + "\n" + strings.TrimSpace(result.Stdout), err
+	return "auth has " + agent, nil
 }
 
 // InitFleet runs "omen init", and loads the CAs that it created.
@@ -156,7 +108,7 @@ func InitFleet(ctx context.Context, env *Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return output, env.Network.LoadCAs(ctx)
+	return commandLine(output), env.Network.LoadCAs(ctx)
 }
 
 // PlanFleet writes fleet.toml and runs "omen plan".
@@ -164,12 +116,8 @@ func PlanFleet(ctx context.Context, env *Env) (string, error) {
 	if err := env.operator.WriteFile("fleet.toml", fleetFile); err != nil {
 		return "", err
 	}
-	file, err := env.runAsOperator(ctx, 0, "cat fleet.toml")
-	if err != nil {
-		return "", err
-	}
-	plan, err := env.runAsOperator(ctx, exitDrift, "omen plan")
-	return file + "\n" + plan, err
+	_, err := env.runAsOperator(ctx, exitDrift, "omen plan")
+	return authTable, err
 }
 
 // ApplyFleet runs "omen apply", which joins both hosts. It then checks the files, the served
@@ -190,8 +138,8 @@ func ApplyFleet(ctx context.Context, env *Env) (string, error) {
 			return "", err
 		}
 	}
-	plan, err := env.runAsOperator(ctx, 0, "omen plan")
-	return output + "\n" + plan, err
+	_, err = env.runAsOperator(ctx, 0, "omen plan")
+	return excerpt(output, "agent.keylime.funlab.casa"), err
 }
 
 // CheckUnapprovedHostRejected runs the join command, which is not secret, on a third host. That
@@ -217,7 +165,7 @@ func CheckUnapprovedHostRejected(ctx context.Context, env *Env) (string, error) 
 	case h.Exists(testnet.CertsDir) || h.Exists("/etc/ssl/omen"):
 		return "", errors.New("stranger has certificates")
 	}
-	return fmt.Sprintf("stranger: %s; exit code %d", strings.Join(strings.Fields(result.Stdout), " "), result.Code), nil
+	return "", nil
 }
 
 // EnforceBoot sets boot = "enforce" for host auth. From then on, the host can log in only with the
@@ -226,15 +174,12 @@ func EnforceBoot(ctx context.Context, env *Env) (string, error) {
 	if err := env.operator.WriteFile("fleet.toml", fleetFile+bootSetting); err != nil {
 		return "", err
 	}
-	file, err := env.runAsOperator(ctx, 0, "tail -n 6 fleet.toml")
-	if err != nil {
-		return "", err
-	}
-	output, err := env.runAsOperator(ctx, 0, "omen apply --yes")
-	return file + "\n" + output, err
+	_, err := env.runAsOperator(ctx, 0, "omen apply --yes")
+	return "", err
 }
 
-// ShowAuthHost runs "omen host auth".
-func ShowAuthHost(ctx context.Context, env *Env) (string, error) {
-	return env.runAsOperator(ctx, 0, "omen host auth")
+// ShowBootChange shows what "omen host auth" reports about the changed PCR.
+func ShowBootChange(ctx context.Context, env *Env) (string, error) {
+	output, err := env.runAsOperator(ctx, 0, "omen host auth")
+	return excerpt(output, "PCR 7"), err
 }

@@ -26,7 +26,7 @@ func QueryAsTenant(ctx context.Context, env *Env) (string, error) {
 			return "", fmt.Errorf("keylime_tenant -c %s: %w:\n%s%s", command, err, result.Stdout, result.Stderr)
 		}
 	}
-	return "cvlist and reglist answered, with tenant.crt", nil
+	return "", nil
 }
 
 // checkAgentList checks that the output of keylime_tenant contains a JSON line with a list of
@@ -66,7 +66,7 @@ func CheckServerCertRejected(ctx context.Context, env *Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return env.checkRejectedEverywhere(ctx, client)
+	return "", env.checkRejectedEverywhere(ctx, client)
 }
 
 // CheckForeignClientRejected presents a client certificate that was issued by the server CA, as an
@@ -77,17 +77,14 @@ func CheckForeignClientRejected(ctx context.Context, env *Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return env.checkRejectedEverywhere(ctx, client)
+	return "", env.checkRejectedEverywhere(ctx, client)
 }
 
-func (env *Env) checkRejectedEverywhere(ctx context.Context, client tls.Certificate) (string, error) {
-	var alerts []string
+func (env *Env) checkRejectedEverywhere(ctx context.Context, client tls.Certificate) error {
 	for _, e := range env.Endpoints() {
-		alert, err := env.Network.CheckClientRejected(ctx, client, e.Address)
-		if err != nil {
-			return "", err
+		if _, err := env.Network.CheckClientRejected(ctx, client, e.Address); err != nil {
+			return err
 		}
-		alerts = append(alerts, fmt.Sprintf("%s: %s", e.Name, strings.TrimPrefix(alert, "tls: ")))
 	}
-	return "refused in the handshake — " + strings.Join(alerts, ", "), nil
+	return nil
 }

@@ -66,7 +66,7 @@ func CheckChangedPCRRejected(ctx context.Context, env *Env) (string, error) {
 	if err := env.checkServed(ctx, agent); err != nil {
 		return "", err
 	}
-	return "auth: " + result + "; its old certificate stays and is served", nil
+	return result + "; the old certificate stays in use", nil
 }
 
 // checkRenewRejected checks that "omen-agent renew" is rejected by the given rule, and that it
@@ -81,5 +81,5 @@ func checkRenewRejected(ctx context.Context, h *testnet.Host, rule string) (summ
 			return "", fmt.Errorf("%s: no %q in omen-agent's output:\n%s", h.Name, want, result.Stderr)
 		}
 	}
-	return fmt.Sprintf("refused as %s, exit code %d", rule, result.Code), nil
+	return "renewal refused by the rule " + rule, nil
 }

@@ -104,9 +104,9 @@ func RenewAgain(ctx context.Context, env *Env) (string, error) {
 		if bytes.Equal(serial, oldSerials[i]) {
 			return "", fmt.Errorf("%s still has the old certificate (%x)", e.Name, serial)
 		}
-		changes = append(changes, fmt.Sprintf("%s %.4x→%.4x", e.Name, oldSerials[i], serial))
+		changes = append(changes, fmt.Sprintf("%s %.2x→%.2x", e.Name, oldSerials[i], serial))
 	}
-	return "serials " + strings.Join(changes, ", "), nil
+	return "serial numbers: " + strings.Join(changes, ", "), nil
 }
 
 // checkServed checks that the endpoint serves its installed leaf certificate.

@@ -6,11 +6,13 @@ import (
 	"context"
 	"errors"
 	"strings"
+
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
 	// requirementSettings has a limit of seconds instead of the default of two hours.
-	requirementSettings = "secrets       = [\"shop\"]\nrequire_attestation = \"5s\"\n"
+	requirementSettings = "secrets             = [\"shop\"]\nrequire_attestation = \"5s\"\n"
 	secretFile          = "/run/omen-agent/secrets/shop/password" //nolint:gosec // a path
 )
 
@@ -29,11 +31,11 @@ func RequireAttestation(ctx context.Context, env *Env) (string, error) {
 	if err := env.operator.WriteFile("fleet.toml", fleetFile+bootSetting+requirementSettings); err != nil {
 		return "", err
 	}
-	output, err := env.runAsOperator(ctx, 0, "tail -n 2 fleet.toml; omen apply --yes")
+	_, err = env.runAsOperator(ctx, 0, "omen apply --yes")
 	if err == nil && !env.Auth.Exists(secretFile) {
 		err = errors.New("auth has not received its secret")
 	}
-	return output + "\nauth has " + secretFile, err
+	return requirementSettings + "auth now has " + secretFile, err
 }
 
 // StopAttestation runs a program on host auth whose name the verifier cannot parse. That proves no
@@ -43,23 +45,21 @@ func StopAttestation(ctx context.Context, env *Env) (string, error) {
 		return "", err
 	}
 	hosts, err := env.waitForRestriction(ctx, true)
-	return "a program has a line break in its name, so Keylime cannot read the log\n" + hosts + "\nat its next check-in, auth deletes " + secretFile, err
+	return hosts + "\nat its next check-in, auth deletes " + secretFile, err
 }
 
 // ResumeAttestation reboots host auth and adds it to the verifier again. It waits until the host has
 // its secret again.
 func ResumeAttestation(ctx context.Context, env *Env) (string, error) {
-	if _, err := RebootAuthHost(ctx, env); err != nil {
+	if err := env.rebootAuthHost(ctx); err != nil {
 		return "", err
 	}
-	if err := env.agent.Measure(allowedProgram); err != nil {
-		return "", err
-	}
-	if _, err := env.runAsOperator(ctx, 0, "omen apply auth --yes"); err != nil {
+	output, err := env.runAsOperator(ctx, 0, "omen apply auth --yes")
+	if err != nil {
 		return "", err
 	}
 	hosts, err := env.waitForRestriction(ctx, false)
-	return "spire# omen apply auth --yes\n…\n" + hosts + "\nauth has its secret again", err
+	return commandLine(output) + "\n" + hosts, err
 }
 
 // waitForRestriction waits until "omen hosts" shows that auth is restricted, or that it is not. It then
@@ -68,7 +68,7 @@ func (env *Env) waitForRestriction(ctx context.Context, want bool) (hosts string
 	err = poll(ctx, func(ctx context.Context) (err error) {
 		hosts, err = env.runAsOperator(ctx, 0, "omen hosts")
 		if err == nil && strings.Contains(hosts, "RESTRICTED") != want {
-			err = errors.New("the restriction has not changed:\n" + hosts)
+			err = errors.New("the restriction has not changed")
 		}
 		return err
 	})
@@ -79,5 +79,5 @@ func (env *Env) waitForRestriction(ctx context.Context, want bool) (hosts string
 	if err == nil && env.Auth.Exists(secretFile) == want {
 		err = errors.New("the secret does not follow the restriction:\n" + result.Stdout + result.Stderr)
 	}
-	return hosts, err
+	return excerpt(hosts, testnet.Auth), err
 }

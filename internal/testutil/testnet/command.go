@@ -85,9 +85,9 @@ func (h *Host) MustRunAgent(ctx context.Context, args ...string) (Result, error)
 }
 
 // ExitCodeError returns an error stating that the command did not exit with wantCode. The error
-// includes the end of the command's output.
+// includes the command's output.
 func (r Result) ExitCodeError(h *Host, wantCode int) error {
-	output := lastLines(strings.TrimSpace(r.Stdout+"\n"+r.Stderr), 20)
+	output := strings.TrimSpace(r.Stdout + "\n" + r.Stderr)
 	return fmt.Errorf("%s: %s exited with code %d, want %d:\n%s",
 		h.Name, strings.Join(r.Args, " "), r.Code, wantCode, output)
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command demo runs [scenarios.FleetSteps]: two hosts with software TPMs join a real OpenBao, and a
+// Command demo runs [scenarios.DemoParts]: two hosts with software TPMs join a real OpenBao, and a
 // real Keylime attests one of them. It needs root to create namespaces, and leaves nothing behind.
 // With KEEP=1 the hosts keep running until Ctrl-C.
 package main
@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -21,6 +22,19 @@ import (
 // demoTimeout limits the whole demo. It only catches a hang: a slow, busy machine needs five minutes.
 const demoTimeout = 15 * time.Minute
 
+const introduction = `
+This demo runs OpenBao, Keylime and Omen on two simulated hosts, each with a
+software TPM. "spire" and "auth" are only the names of these hosts:
+
+  spire  runs OpenBao and Keylime's servers, and the operator works there
+  auth   is an ordinary server, which Keylime attests (checks for tampering)
+`
+
+const nextStep = `
+To explore these hosts in a shell, run: KEEP=1 make demo
+Next, set up your own hosts with docs/getting-started.md.
+`
+
 func main() { testnet.Main(run) }
 
 func run() int {
@@ -29,7 +43,7 @@ func run() int {
 	env := &scenarios.Env{}
 	// Ignore the error, because the kernel kills the sandbox when this process exits.
 	defer func() { _ = env.Close() }()
-	fmt.Print("This demo runs OpenBao, Keylime and Omen on two simulated hosts with software TPMs.\n\n")
+	fmt.Print(introduction)
 	err := runSteps(ctx, env)
 	if err != nil {
 		printFailure(env, err)
@@ -40,6 +54,7 @@ func run() int {
 	if err != nil {
 		return 1
 	}
+	fmt.Print(nextStep)
 	fmt.Println("demo: ok")
 	return 0
 }
@@ -47,11 +62,18 @@ func run() int {
 func runSteps(ctx context.Context, env *scenarios.Env) error {
 	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
 	defer cancel()
-	err := env.RunSteps(ctx, os.Stdout, scenarios.FleetSteps())
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("timed out after %s: %w", demoTimeout, err)
+	for i, part := range scenarios.DemoParts() {
+		title := fmt.Sprintf("Part %d: %s", i+1, part.Title)
+		fmt.Printf("\n%s\n%s\n", title, strings.Repeat("=", len(title)))
+		err := env.RunSteps(ctx, os.Stdout, part.Steps)
+		if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			return fmt.Errorf("timed out after %s: %w", demoTimeout, err)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 func printFailure(env *scenarios.Env, err error) {
