@@ -16,12 +16,27 @@ report_failure() {
 			OMEN_REASON='the backup of OpenBao has failed; for the cause, run: journalctl -u omen-backup' "$OMEN_ALERT"
 	fi
 }
+
+# On storage without snapshots, OpenBao's own error is only "unsupported path".
+explain_storage() {
+	storage=$(bao status -format=json | sed -n 's/.*"storage_type": *"\([a-z0-9_]*\)".*/\1/p')
+	case $storage in
+	raft | '') return ;;
+	esac
+	echo "omen-backup: error: OpenBao's storage type is $storage, but only integrated storage (Raft) has snapshots" >&2
+	echo 'omen-backup: hint: see "Back up without Raft" in /usr/share/doc/omen/docs/outages.md' >&2
+}
+
 trap report_failure EXIT
 trap 'exit 1' INT TERM
 
 snapshot=$PWD/openbao-$(date -u +%Y%m%dT%H%M%SZ).snap
 bao token renew >/dev/null
-bao operator raft snapshot save incomplete
+bao operator raft snapshot save incomplete || {
+	status=$?
+	explain_storage
+	exit "$status"
+}
 sync incomplete
 mv incomplete "$snapshot"
 if [ -n "${OMEN_BACKUP_COPY-}" ]; then

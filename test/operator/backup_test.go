@@ -3,6 +3,9 @@
 package operator
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -32,5 +35,38 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	}
 	if files := must.Get(filepath.Glob(dir + "/*"))(t); !slices.Equal(files, []string{old}) {
 		t.Errorf("the directory has %q", files)
+	}
+}
+
+func TestBackupNamesStorageWithoutSnapshots(t *testing.T) {
+	script := must.Get(filepath.Abs("../../dist/backup/omen-backup.sh"))(t)
+	for name, tc := range map[string]struct {
+		storage   string
+		wantNamed bool
+	}{
+		"packaged storage": {storage: "pebbledb", wantNamed: true},
+		"Raft":             {storage: "raft"},
+		"unknown storage":  {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bao := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if strings.HasSuffix(r.URL.Path, "/snapshot") {
+					http.Error(w, `{"errors": ["unsupported path"]}`, http.StatusNotFound)
+					return
+				}
+				fmt.Fprintf(w, `{"auth": {}, "storage_type": %q}`, tc.storage)
+			}))
+			defer bao.Close()
+			t.Setenv("BAO_ADDR", bao.URL)
+			t.Setenv("BAO_TOKEN", "test")
+
+			r := runShell(t, "cd "+t.TempDir()+" && sh "+script)
+			if r.code != 2 || !strings.Contains(r.stderr, "unsupported path") {
+				t.Fatalf("exit code %d:\n%s", r.code, r.stderr)
+			}
+			if named := strings.Contains(r.stderr, "storage type is "+tc.storage); named != tc.wantNamed {
+				t.Errorf("the error names the storage type: got %t, want %t:\n%s", named, tc.wantNamed, r.stderr)
+			}
+		})
 	}
 }
