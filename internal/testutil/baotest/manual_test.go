@@ -5,11 +5,11 @@ package baotest
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -65,15 +65,21 @@ func testTelemetryFilter(t *testing.T, n *Node) {
 	}
 }
 
-// fakeSystemctl accepts only the command that sends SIGHUP to OpenBao. It takes the server's PID.
+// fakeSystemctl accepts only the commands that query OpenBao's unit and send it SIGHUP. The unit is
+// active if MAIN_PID is set.
 const fakeSystemctl = `#!/bin/sh
-[ "$*" = "kill --kill-who=main --signal=HUP openbao.service" ] && kill -HUP %d
+case $* in
+"is-active --quiet openbao.service") [ -n "$MAIN_PID" ] ;;
+"kill --kill-who=main --signal=HUP openbao.service") [ -n "$MAIN_PID" ] && kill -HUP "$MAIN_PID" ;;
+*) exit 1 ;;
+esac
 `
 
 func testLogrotate(t *testing.T, n *Node) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH")+":/usr/sbin")
-	must.OK(t, os.WriteFile(filepath.Join(dir, "systemctl"), fmt.Appendf(nil, fakeSystemctl, n.cmd.Process.Pid), 0o700))
+	must.OK(t, os.WriteFile(filepath.Join(dir, "systemctl"), []byte(fakeSystemctl), 0o700))
+	t.Setenv("MAIN_PID", strconv.Itoa(n.cmd.Process.Pid))
 	logPath := findInManual(t, `file_path += "(.*)"`)
 	rules := findInManual(t, `(?s)\n`+regexp.QuoteMeta(logPath)+`( \{.*?\n\}\n)`)
 	rules = strings.Replace(rules, "su openbao openbao", "su root root", 1)
@@ -83,10 +89,14 @@ func testLogrotate(t *testing.T, n *Node) {
 	ctx, cancel := context.WithTimeout(t.Context(), wait.StartTimeout)
 	defer cancel()
 
-	for range 2 {
+	rotate := func() {
+		t.Helper()
 		if output, err := exec.Command("logrotate", "--force", "--state", filepath.Join(dir, "state"), configFile).CombinedOutput(); err != nil {
 			t.Fatalf("logrotate: %v\n%s", err, output)
 		}
+	}
+	for range 2 {
+		rotate()
 		must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {
 			must.Get(admin.Logical().ListWithContext(ctx, "auth/userpass/users"))(t)
 			log, err := os.ReadFile(n.AuditFile())
@@ -101,4 +111,8 @@ func testLogrotate(t *testing.T, n *Node) {
 			t.Errorf("%s is empty", info.Name())
 		}
 	}
+
+	// The rotation must also succeed while OpenBao is stopped.
+	t.Setenv("MAIN_PID", "")
+	rotate()
 }
