@@ -49,7 +49,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [install, manual, keylime, services, faults, crashes, e2e, core, tools, guests]
+        part: [install, manual, keylime, services, faults, crashes, e2e, core, tools, versions, guests]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container: *debian
