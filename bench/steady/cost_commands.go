@@ -23,6 +23,7 @@ import (
 // fakeSSH responds like a host that has already joined, because simulated hosts have no shell. It
 // takes the host's TPM ID.
 const fakeSSH = `#!/bin/sh
+echo omen-output-follows
 case "$*" in
 *identity*) echo '{"tpm_id":"%s"}' ;;
 *join*) echo '{"already":true}' ;;

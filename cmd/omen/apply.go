@@ -99,6 +99,9 @@ func (c *applyCommand) Run(s *session) error {
 	if errors.As(err, new(*rollout.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
+	for _, d := range diff.SSHHosts() { // some may still be waiting for a download
+		r.Runner.Disconnect(s.ctx, r.Fleet.Find(d.Host))
+	}
 	if errors.As(err, new(openbao.LockContentionError)) {
 		err = errhint.Errorf("nothing was changed: run the same command again", "%w", err)
 	} else if err != nil {

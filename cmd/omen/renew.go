@@ -119,6 +119,10 @@ func renewUnlessPaused(ctx context.Context, client *remote.Client, h *fleet.Host
 	if h.SSHSetting == fleet.Off {
 		return errhint.Errorf("run this on the host: omen-agent renew", "the fleet file has ssh = false for the host")
 	}
+	if !h.SSH.ExplicitUser && !remote.IsLocal(h.SSH) {
+		h.SSH.User = client.User(ctx, h.SSH.Host)
+	}
+	defer client.Disconnect(ctx, h)
 	stopped, err := client.IsAgentStopped(ctx, h)
 	if err != nil {
 		return err

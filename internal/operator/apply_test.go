@@ -301,4 +301,6 @@ func TestApplyDefaultsToSSHConfigUser(t *testing.T) {
 
 func (*fakeRunner) StartAgent(context.Context, *fleet.Host) (bool, error) { return false, nil }
 
+func (*fakeRunner) Disconnect(context.Context, *fleet.Host) {}
+
 func (*fakeRunner) IsAgentStopped(context.Context, *fleet.Host) (bool, error) { return false, nil }

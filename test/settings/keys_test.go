@@ -120,6 +120,13 @@ func testSSH(f *fixture) {
 	if h.certificate().Equal(before) {
 		f.Error("omen renew has not replaced the certificate")
 	}
+
+	f.runAsOperator(0, `printf 'Host alias\nHostName `+h.IP+`\nPort 2222\nUser deploy\nHost *\n' >>ssh_config`)
+	f.writeFleet(fmt.Sprintf("[host.unresolvable]\nssh = \"alias\"\nnginx = %q\n", h.FQDN()))
+	f.runAsOperator(0, "omen renew unresolvable")
+	if logins := h.run(0, "grep -c Accepted /var/log/sshd.log"); logins != "3\n" {
+		f.Errorf("three runs of omen have logged in %q times", logins)
+	}
 }
 
 func testSSHUser(f *fixture, lvl level) {

@@ -8,13 +8,15 @@ var errOutputTooLong = errors.New("the output of omen-agent is too long")
 
 // limitedBuffer is a buffer that holds at most limit bytes.
 type limitedBuffer struct {
-	data  []byte
-	limit int
+	data       []byte
+	limit      int
+	overflowed bool
 }
 
 // Write implements io.Writer. It returns errOutputTooLong if p would exceed the limit.
 func (b *limitedBuffer) Write(p []byte) (int, error) {
 	if len(b.data)+len(p) > b.limit {
+		b.overflowed = true
 		return 0, errOutputTooLong
 	}
 	b.data = append(b.data, p...)

@@ -29,9 +29,7 @@ func TestRunReturnsOnlyCommandOutput(t *testing.T) {
 	server := startSSHServer(t)
 	server.addToKnownHosts(t)
 	server.appendClientConfig(t, "RemoteCommand tmux\n")
-	key, err := os.ReadFile(filepath.Join(server.configDir, "operator.pub"))
-	must.OK(t, err)
-	server.writeConfigFile(t, "operator.pub", `command="printf 'Welcome {'; eval \"$SSH_ORIGINAL_COMMAND\"" `+string(key))
+	server.forceCommand(t, `printf 'Welcome {'; eval "$SSH_ORIGINAL_COMMAND"`)
 	if output, err := newHostRunner(server.host).run(t.Context(), nil, []string{"echo", "{}"}); err != nil || string(output) != "{}\n" {
 		t.Errorf("%q, %v", output, err)
 	}
@@ -46,9 +44,7 @@ func TestRunWithSudoRequireTTY(t *testing.T) {
 	server.installScript(t, "sudo", `true 2>/dev/null </dev/tty || { echo >>"$0.refused"; head -c 9 >/dev/null; echo "sudo: you must have a TTY" >&2; exit 1; }
 shift 2; exec "$@"`)
 	// The test server accepts only root, so an ssh wrapper overrides the user.
-	wrapperDir := t.TempDir()
-	must.OK(t, os.WriteFile(wrapperDir+"/ssh", []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+server.configDir+"/ssh_config -l root \"$@\"\n"), 0o755))
-	t.Setenv("PATH", wrapperDir+":"+os.Getenv("PATH"))
+	server.wrapSSH(t, "-l root")
 	server.host.SSH.User = "ada"
 	client := new(Client)
 	content := strings.Repeat("\r\n~.\x03\x04\x00\xff", 100_000)
@@ -93,7 +89,7 @@ func TestCommandErrorExtractsMessageAndHint(t *testing.T) {
 		{3, "level=WARN msg=slow\nomen-agent: error: refused\nGoodbye\n", "web3: refused", ""},
 		{255, "ada@web3: Permission denied (publickey).\n", "denied", "ssh_user"},
 	} {
-		checkError(t, newCommandError(runner, tc.code, tc.stderr), tc.wantMessage, tc.wantHint)
+		checkError(t, newCommandError(runner, outcome{code: tc.code, stderr: tc.stderr}), tc.wantMessage, tc.wantHint)
 	}
 }
 
@@ -102,9 +98,8 @@ func TestUserFromSSHConfig(t *testing.T) {
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)
 	server.appendClientConfig(t, "Host web5\nUser ada\n")
-	config := strings.Replace(rootFallbackConfig, "~/.ssh/config", server.configDir+"/ssh_config", 1)
 	for host, want := range map[string]string{"web5": "ada", "web6": "root"} {
-		if fromUser, fromFallback := new(Client).User(t.Context(), host), userOrRoot(t.Context(), host, config); fromUser != want || fromFallback != want {
+		if fromUser, fromFallback := new(Client).User(t.Context(), host), readConfigWithDefault(t.Context(), "User root", host)["user"]; fromUser != want || fromFallback != want {
 			t.Errorf("%s: %s, %s", host, fromUser, fromFallback)
 		}
 	}

@@ -37,7 +37,7 @@ func TestSSHOptionsOverrideConfiguredForwarding(t *testing.T) {
 	server := &testSSHServer{configDir: t.TempDir()}
 	server.setUpClient(t)
 	server.appendClientConfig(t, "GSSAPIDelegateCredentials yes\nForwardAgent yes\nForwardX11 yes\nTunnel yes\nRemoteForward 8200 127.0.0.1:8200\n")
-	argv := newHostRunner(&fleet.Host{SSH: fleet.SSHTarget{User: "root", Host: "web3.example.test"}}).commandLine([]string{"true"})
+	argv := newHostRunner(&fleet.Host{SSH: fleet.SSHTarget{User: "root", Host: "web3.example.test"}}).command(t.Context(), []string{"true"}).Args
 	output, err := exec.Command(argv[0], slices.Insert(argv[1:], 0, "-G")...).Output()
 	must.OK(t, err)
 	settings := strings.Split(string(output), "\n")

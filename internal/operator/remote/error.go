@@ -4,6 +4,7 @@ package remote
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,22 +14,30 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
+// exitSSHFailed is the exit code of ssh for its own errors.
+const exitSSHFailed = 255
+
 // Error describes a command that failed on a host.
 type Error struct {
 	Machine string
 	Code    int    // exit code; 255 means that ssh itself failed
-	Message string // reason from stderr, as a single line
+	Message string // reason from the output, as a single line
+
+	notStarted bool
 }
 
 // Error returns the host and the reason, or the exit code if there is no reason.
 func (e *Error) Error() string {
+	if e.notStarted && e.Code != exitSSHFailed && !isSudoMessage(e.Message) {
+		return e.Machine + ": the host did not run omen's command (exit code " + strconv.Itoa(e.Code) + "): " + cmp.Or(e.Message, "it printed nothing")
+	}
 	return e.Machine + ": " + cmp.Or(e.Message, "exit code "+strconv.Itoa(e.Code))
 }
 
 // Is makes the error match [ErrManualJoin] if ssh failed, sudo rejected the command, or the host's
 // agent.toml was written manually.
 func (e *Error) Is(target error) bool {
-	return target == ErrManualJoin && (e.Code == exitManualConfig || e.Code == 255 || isSudoMessage(e.Message))
+	return target == ErrManualJoin && (e.Code == exitManualConfig || e.Code == exitSSHFailed || isSudoMessage(e.Message))
 }
 
 // needsTerminal reports whether sudo rejected the command because of its requiretty option.
@@ -40,39 +49,68 @@ func isSudoMessage(line string) bool {
 	return strings.HasPrefix(line, "sudo: ") || strings.HasPrefix(line, "sudo-rs: ")
 }
 
-// newCommandError builds an error with a hint from a failed command's stderr. It recognizes the
+// newCommandError builds an error with a hint from a failed command's output. It recognizes the
 // messages of omen-agent and sudo by their prefixes. For other programs, it uses the last lines of
 // the output.
-func newCommandError(runner *hostRunner, code int, stderr string) error {
-	e := &Error{Machine: runner.String(), Code: code}
-	hint := ""
-	otherLines := []string{}
-	for line := range strings.Lines(stderr) {
-		line = termsafe.ShortLine(line, maxMessageBytes)
+func newCommandError(runner *hostRunner, result outcome) error {
+	var agentError, hint string
+	var sudoLines, otherLines []string
+	for _, line := range printableLines(result.stderr) {
 		switch {
-		case line == "", strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings from ssh and sudo
+		case strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings from ssh and sudo
 		case strings.HasPrefix(line, "omen-agent: hint: "):
 			hint = runner.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
-		case strings.HasPrefix(line, "omen-agent: error: "), code == 1 && isSudoMessage(line):
-			e.Message = strings.TrimPrefix(line, "omen-agent: error: ")
+		case strings.HasPrefix(line, "omen-agent: error: "):
+			agentError = strings.TrimPrefix(line, "omen-agent: error: ")
+		case result.code == 1 && isSudoMessage(line):
+			sudoLines = append(sudoLines, line)
 		default:
 			otherLines = append(otherLines, line)
 		}
 	}
-	e.Message = cmp.Or(e.Message, strings.Join(otherLines[max(0, len(otherLines)-maxMessageLines):], "; "))
+	otherLines = lastLines(otherLines)
+	if result.notStarted || len(otherLines) == 0 {
+		otherLines = append(otherLines, lastLines(printableLines(result.stdout))...)
+	}
+	if result.code == exitSSHFailed && !result.notStarted && !runner.local {
+		// A master in the background cannot print why it has exited.
+		otherLines = append(otherLines, "the connection was lost, or the command was killed")
+	}
+	e := &Error{Machine: runner.String(), Code: result.code, notStarted: result.notStarted}
+	e.Message = cmp.Or(agentError, strings.Join(lastLines(sudoLines), "; "), strings.Join(otherLines, "; "))
 	return &errhint.Error{Err: e, Hint: cmp.Or(hint, hintFor(runner, e))}
 }
 
+// printableLines returns the lines of a host's output that are not empty, escaped and shortened.
+func printableLines(output string) (lines []string) {
+	for line := range strings.Lines(output) {
+		if line = termsafe.ShortLine(line, maxMessageBytes); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+func lastLines(lines []string) []string { return lines[max(0, len(lines)-maxMessageLines):] }
+
 // Limits on how much of a host's output is shown: bytes per line, and number of lines.
 const maxMessageBytes, maxMessageLines = 2000, 10
+
+// expiryPattern matches the messages of sshd, PAM and sudo about an expired password or account.
+var expiryPattern = regexp.MustCompile(`(?i)(password|account) (has |is )?expired|password change required`)
 
 func hintFor(runner *hostRunner, e *Error) string {
 	switch {
 	case e.needsTerminal():
 		return `omen needs the "script" program from util-linux on the host to give sudo a terminal. Install it, or use visudo to add the line Defaults:` + runner.target.User + " !requiretty"
+	case e.notStarted && expiryPattern.MatchString(e.Message):
+		return "renew the password or account of " + runner.target.User + " on the host, or set another ssh_user in the fleet file. To change the password, log in: " + sshLoginCommand(runner.target)
 	case isSudoMessage(e.Message):
 		return "allow " + runner.target.User + " to use sudo on the host without a password, or set ssh_user = \"root\" in the fleet file"
-	case runner.local || e.Code != 255:
+	case e.notStarted && e.Code != exitSSHFailed:
+		return "set ssh_user in the fleet file to root or a user with passwordless sudo, who has a normal login shell and no forced command. For " +
+			runner.target.User + ", this must print uid=0:\n" + sshLoginCommand(runner.target) + " " + idCommand(runner.target)
+	case runner.local || e.Code != exitSSHFailed:
 		return ""
 	case strings.Contains(e.Message, "Host key verification failed"):
 		return "log in once yourself to verify and store the host key: " + sshLoginCommand(runner.target)
@@ -90,4 +128,11 @@ func sshLoginCommand(t fleet.SSHTarget) string {
 		args = slices.Insert(args, 1, "-p", strconv.Itoa(t.Port))
 	}
 	return termsafe.Command(args...)
+}
+
+func idCommand(t fleet.SSHTarget) string {
+	if t.User == "root" {
+		return "id"
+	}
+	return "sudo -n id"
 }

@@ -18,7 +18,7 @@ import (
 func stubSSH(t *testing.T, hostInfo string, exitCode int) (installed func() bool) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "ssh")
-	script := fmt.Sprintf("#!/bin/sh\ncase $* in\n*mktemp*) : >\"$0.installed\" ;;\n*sha256sum*) %s ;;\n*) exit %d ;;\nesac\n", hostInfo, exitCode)
+	script := fmt.Sprintf("#!/bin/sh\necho "+outputMarker+"\ncase $* in\n*mktemp*) : >\"$0.installed\" ;;\n*sha256sum*) %s ;;\n*) exit %d ;;\nesac\n", hostInfo, exitCode)
 	must.OK(t, os.WriteFile(path, []byte(script), 0o700))
 	t.Setenv("PATH", filepath.Dir(path))
 	return func() bool {

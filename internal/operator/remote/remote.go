@@ -28,7 +28,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Client runs omen-agent on hosts, using the ssh configuration of the current user.
+// Client runs omen-agent on hosts, using the ssh configuration of the current user. The commands
+// for one host share a login, until the caller calls [Client.Disconnect].
 type Client struct {
 	Packages []*Package // packages from which omen-agent is installed; may be empty
 	// OnWait receives the name of a slow service or reload command that a host is waiting for. It may be
@@ -36,7 +37,7 @@ type Client struct {
 	OnWait func(host, name string)
 
 	failedHost atomic.Pointer[string] // first host whose upgrade failed
-	runners    sync.Map               // maps fleet.SSHTarget to *hostRunner
+	runners    sync.Map               // maps host names to *hostRunner
 }
 
 // InstalledCertificate describes a certificate that a host has installed.

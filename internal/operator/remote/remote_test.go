@@ -152,20 +152,23 @@ func TestJoinSanitizesHostOutput(t *testing.T) {
 // TestRunQuotesArguments checks that arguments with shell metacharacters reach the remote command
 // unchanged.
 func TestRunQuotesArguments(t *testing.T) {
-	server := startSSHServer(t)
-	server.addToKnownHosts(t)
-	args := []string{"a b", "$(id)", "`id`", "it's", "", "-o", "\\", "*", "a\nb", "ü;reboot"}
-	output, err := newHostRunner(server.host).run(t.Context(), nil, append([]string{"printf", `<%s>`}, args...))
-	if want := "<" + strings.Join(args, "><") + ">"; err != nil || string(output) != want {
-		t.Errorf("%q, %v: want %q", output, err, want)
+	for _, shell := range []string{"sh", "bash", "zsh", "fish", "tcsh"} {
+		t.Run(shell, func(t *testing.T) {
+			testenv.Require(t, testenv.Program(shell))
+			server := startSSHServer(t)
+			server.addToKnownHosts(t)
+			server.forceCommand(t, "HOME="+t.TempDir()+" exec "+shell+` -c "$SSH_ORIGINAL_COMMAND"`)
+			args := []string{"a b", "$(id)", "`id`", "it's", "", "-o", `\`, `\\`, `\';id;'`, `\0047\c`, "!1", "%s", "*", "ü;reboot", "a\n1\n"}
+			output, err := newHostRunner(server.host).run(t.Context(), nil, append([]string{"printf", `<%s>`}, args...))
+			if want := "<" + strings.Join(args, "><") + ">"; err != nil || string(output) != want {
+				t.Errorf("%q, %v: want %q", output, err, want)
+			}
+		})
 	}
 }
 
-// A host must never get access to the operator's SSH agent, even if ssh_config enables
-// ForwardAgent.
-func TestSSHAgentIsNotForwarded(t *testing.T) {
-	server := startSSHServer(t)
-	server.addToKnownHosts(t)
+func startSSHAgent(t *testing.T) {
+	t.Helper()
 	socket := filepath.Join(t.TempDir(), "agent")
 	agent := exec.Command("ssh-agent", "-D", "-a", socket)
 	must.OK(t, agent.Start())
@@ -175,6 +178,14 @@ func TestSSHAgentIsNotForwarded(t *testing.T) {
 		return err == nil
 	})
 	t.Setenv("SSH_AUTH_SOCK", socket)
+}
+
+// A host must never get access to the operator's SSH agent, even if ssh_config enables
+// ForwardAgent.
+func TestSSHAgentIsNotForwarded(t *testing.T) {
+	server := startSSHServer(t)
+	server.addToKnownHosts(t)
+	startSSHAgent(t)
 	config, err := os.ReadFile(filepath.Join(server.configDir, "ssh_config"))
 	must.OK(t, err)
 	server.writeConfigFile(t, "ssh_config", "ForwardAgent yes\n"+string(config))
@@ -188,20 +199,22 @@ func TestCommandLine(t *testing.T) {
 	testenv.Require(t, testenv.Root())
 	name, err := os.Hostname()
 	must.OK(t, err)
+	direct := loginShellCommand(scriptArgs(markerScript, "id"))
+	withSudo := loginShellCommand(append([]string{"sudo", "-n", "--"}, scriptArgs(markerScript, "id")...))
 	commonPrefix := "ssh -T -a -x -k -o ClearAllForwardings=yes -o StrictHostKeyChecking=yes -o BatchMode=yes "
 	for _, tc := range []struct {
 		target     fleet.SSHTarget
 		wantPrefix string
 		wantSuffix string
 	}{
-		{fleet.SSHTarget{User: "root", Host: "web3"}, commonPrefix, "-l root -- web3 echo omen-output-follows; exec id"},
-		{fleet.SSHTarget{User: "ada", Host: "web3", Port: 2222}, commonPrefix, "-l ada -p 2222 -- web3 echo omen-output-follows; exec sudo -n -- id"},
-		{fleet.SSHTarget{User: "root", Host: "localhost", Port: 2222}, commonPrefix, "-- localhost echo omen-output-follows; exec id"},
+		{fleet.SSHTarget{User: "root", Host: "web3"}, commonPrefix, "-l root -- web3 " + direct},
+		{fleet.SSHTarget{User: "ada", Host: "web3", Port: 2222}, commonPrefix, "-l ada -p 2222 -- web3 " + withSudo},
+		{fleet.SSHTarget{User: "root", Host: "localhost", Port: 2222}, commonPrefix, "-- localhost " + direct},
 		{fleet.SSHTarget{User: "ada", Host: "127.0.0.1"}, "id", "id"}, // no sudo, because tests run as root
 		{fleet.SSHTarget{User: "root", Host: strings.ToUpper(name)}, "id", "id"},
 		{fleet.SSHTarget{User: "root", Host: "localhost"}, "id", "id"},
 	} {
-		argv := newHostRunner(&fleet.Host{SSH: tc.target}).commandLine([]string{"id"})
+		argv := newHostRunner(&fleet.Host{SSH: tc.target}).command(t.Context(), []string{"id"}).Args
 		if text := strings.Join(argv, " "); !strings.HasPrefix(text, tc.wantPrefix) || !strings.HasSuffix(text, tc.wantSuffix) || slices.Contains(argv, "") {
 			t.Errorf("%s: %q", tc.target, argv)
 		}
@@ -218,7 +231,7 @@ func TestCommandErrorParsesSudoOutput(t *testing.T) {
 		"sudo: a password is required":               "sudo: unable to resolve host web3\nsudo: a password is required\n",
 		"rpm: no space":                              "sudo: unable to resolve host web3\nrpm: no space\n",
 	} {
-		err := newCommandError(runner, 1, stderr)
+		err := newCommandError(runner, outcome{code: 1, stderr: stderr})
 		if !strings.HasSuffix(err.Error(), ": "+want) || strings.Contains(errhint.Of(err), "without a password") != strings.HasPrefix(want, "sudo:") {
 			t.Errorf("%v, hint %q", err, errhint.Of(err))
 		}

@@ -3,19 +3,15 @@
 package remote
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
-	"os"
 	"os/exec"
-	"strconv"
-	"sync/atomic"
-	"syscall"
-	"time"
+	"strings"
+	"sync"
 
 	"funlab.casa/omen/internal/operator/fleet"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // hostRunner runs commands as root on one host, either over SSH or locally.
@@ -24,22 +20,39 @@ type hostRunner struct {
 	local  bool
 	onWait func(name string) // may be nil
 
-	requireTTY atomic.Bool // set once sudo has demanded a terminal
+	mu         sync.Mutex // held while a command runs
+	requireTTY bool       // set once sudo has demanded a terminal
+	connection connection
+	configure  sync.Once // sets connection before the first command
 }
 
 func newHostRunner(h *fleet.Host) *hostRunner {
 	return &hostRunner{target: h.SSH, local: IsLocal(h.SSH)}
 }
 
-// runnerFor returns the cached runner for h, which remembers from earlier commands whether sudo
-// needs a terminal.
+// runnerFor returns the cached runner for h, which keeps the SSH connection, and remembers from earlier
+// commands whether sudo needs a terminal.
 func (c *Client) runnerFor(h *fleet.Host) *hostRunner {
 	created := newHostRunner(h)
 	if c.OnWait != nil {
 		created.onWait = func(name string) { c.OnWait(h.Name, name) }
 	}
-	runner, _ := c.runners.LoadOrStore(h.SSH, created)
+	runner, _ := c.runners.LoadOrStore(h.Name, created)
 	return runner.(*hostRunner)
+}
+
+// Disconnect closes the SSH connection that the client has opened to h, if any. It works even if ctx is
+// cancelled. A later command logs in again.
+func (c *Client) Disconnect(ctx context.Context, h *fleet.Host) {
+	if runner, found := c.runners.LoadAndDelete(h.Name); found {
+		runner.(*hostRunner).disconnect(ctx)
+	}
+}
+
+func (runner *hostRunner) disconnect(ctx context.Context) {
+	runner.mu.Lock()
+	defer runner.mu.Unlock()
+	runner.connection.close(ctx)
 }
 
 // String returns the name of the host for error messages.
@@ -52,37 +65,48 @@ func (runner *hostRunner) String() string {
 
 // runScript runs one of this package's shell scripts with the given positional arguments.
 func (runner *hostRunner) runScript(ctx context.Context, input io.ReadSeeker, script string, args ...string) ([]byte, error) {
-	return runner.run(ctx, input, append([]string{"sh", "-c", script, "omen"}, args...))
+	return runner.run(ctx, input, scriptArgs(script, args...))
 }
 
-// run runs a command and returns its stdout. The first time that sudo demands a terminal, run
-// rewinds input and retries with a terminal.
+// run runs a command and returns its stdout. It rewinds input and retries the first time that sudo demands
+// a terminal, and the first time that the command cannot start over a shared connection.
 func (runner *hostRunner) run(ctx context.Context, input io.ReadSeeker, args []string) ([]byte, error) {
-	output, err := runner.runOnce(ctx, input, args)
-	if e, ok := errors.AsType[*Error](err); !ok || !e.needsTerminal() {
-		return output, err
+	runner.mu.Lock()
+	defer runner.mu.Unlock()
+	if !runner.local {
+		runner.configure.Do(func() { runner.connection = newConnection(ctx, runner.destination()) })
 	}
-	alreadyRequired := runner.requireTTY.Swap(true)
-	if alreadyRequired {
-		return output, err
-	}
-	if input != nil {
-		if _, err := input.Seek(0, io.SeekStart); err != nil {
-			return nil, err
+	for {
+		output, err := runner.runOnce(ctx, input, args)
+		runner.connection.keepOpen(ctx)
+		switch e, failed := errors.AsType[*Error](err); {
+		case failed && e.needsTerminal() && !runner.requireTTY:
+			runner.requireTTY = true
+		case failed && runner.connection.mayHaveCaused(e):
+			runner.connection.close(ctx)
+		default:
+			return output, err
+		}
+		if input != nil {
+			if _, err := input.Seek(0, io.SeekStart); err != nil {
+				return nil, err
+			}
 		}
 	}
-	return runner.runOnce(ctx, input, args)
+}
+
+const maxOutputBytes = 1 << 20
+
+// outcome is the result of a command that has exited.
+type outcome struct {
+	code           int
+	stdout, stderr string
+	notStarted     bool // the output is from ssh, the login shell or sudo
 }
 
 func (runner *hostRunner) runOnce(ctx context.Context, input io.Reader, args []string) ([]byte, error) {
-	argv := runner.commandLine(args)
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Env = filteredEnvironment()
-	cmd.WaitDelay = 5 * time.Second
-	if !runner.local {
-		detachFromTerminal(cmd)
-	}
-	stdout := &limitedBuffer{limit: 1 << 20}
+	cmd := runner.command(ctx, args)
+	stdout := &limitedBuffer{limit: maxOutputBytes}
 	stderr := &tailBuffer{limit: 16 << 10}
 	cmd.Stdin = input
 	cmd.Stdout = stdout
@@ -90,73 +114,28 @@ func (runner *hostRunner) runOnce(ctx context.Context, input io.Reader, args []s
 	if runner.onWait != nil {
 		cmd.Stderr = io.MultiWriter(stderr, &waitWatcher{onWait: runner.onWait})
 	}
-	err := cmd.Run()
-	exitErr, exited := errors.AsType[*exec.ExitError](err)
-	switch {
+	switch err := cmd.Run(); {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case exited:
-		return nil, newCommandError(runner, exitErr.ExitCode(), stderr.String())
+	case stdout.overflowed:
+		return nil, fmt.Errorf("%s: %w", runner, errOutputTooLong)
+	case errors.Is(err, exec.ErrWaitDelay): // the command has succeeded, but a master under "ssh -v" keeps stderr
+	case err != nil && !errors.As(err, new(*exec.ExitError)):
+		return nil, err
 	}
-	parts := bytes.SplitN(stdout.data, []byte(outputMarker+"\n"), 2)
-	return parts[len(parts)-1], err
+	output, hasMarker := afterMarker(string(stdout.data), outputMarker)
+	log, _ := afterMarker(stderr.String(), errorMarker)
+	result := outcome{code: cmd.ProcessState.ExitCode(), stdout: output, stderr: log, notStarted: !hasMarker && !runner.local}
+	if result.code != 0 || result.notStarted {
+		return nil, newCommandError(runner, result)
+	}
+	return []byte(output), nil
 }
 
-// outputMarker is printed before a remote command starts. It separates the command's output from
-// anything that the login shell prints.
-const outputMarker = "omen-output-follows"
-
-// detachFromTerminal prevents ssh from prompting. BatchMode does not apply to the ssh process for a
-// jump host, so both processes run in a new session without a controlling terminal, and with
-// SSH_ASKPASS set to a program that fails. Cancellation kills the whole process group.
-func detachFromTerminal(ssh *exec.Cmd) {
-	ssh.Env = append(ssh.Env, "SSH_ASKPASS=false")
-	ssh.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	ssh.Cancel = func() error { return syscall.Kill(-ssh.Process.Pid, syscall.SIGKILL) }
-}
-
-// withTerminalScript uses script(1) to give sudo a controlling terminal, while stdin, stdout and
-// stderr bypass that terminal. The terminal of "ssh -t" is unsuitable, because it would merge
-// stdout with stderr and alter the bytes of a package.
-const withTerminalScript = `command -v script >/dev/null || exec sh -c "$1"
-SHELL=/bin/sh exec script -qec "$1 <&3 >&4 2>&5" /dev/null 3<&0 4>&1 5>&2 </dev/null >/dev/null`
-
-// commandLine returns the argv that runs args as root on the host. The remote part is quoted,
-// because ssh passes it to a shell.
-func (runner *hostRunner) commandLine(args []string) []string {
-	isRoot := runner.target.User == "root"
-	if runner.local {
-		isRoot = os.Geteuid() == 0
+// afterMarker returns the text after a marker's line, or all of the text if it lacks the marker.
+func afterMarker(text, marker string) (rest string, found bool) {
+	if _, rest, found := strings.Cut(text, marker+"\n"); found {
+		return rest, true
 	}
-	if !isRoot {
-		args = append([]string{"sudo", "-n", "--"}, args...)
-	}
-	if runner.requireTTY.Load() {
-		args = []string{"sh", "-c", withTerminalScript, "omen", shellExecCommand(args)}
-	}
-	if runner.local {
-		return args
-	}
-	ssh := []string{
-		// Disable forwarding of the SSH agent, X11, Kerberos tickets, ports and tunnels, regardless
-		// of the operator's configuration.
-		"ssh", "-T", "-a", "-x", "-k", "-o", "ClearAllForwardings=yes",
-		"-o", "StrictHostKeyChecking=yes", "-o", "BatchMode=yes", "-o", "RemoteCommand=none",
-		"-o", "ConnectTimeout=60", // includes the key exchange, which takes six round trips
-		"-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=6", // detect a host that stops responding
-		"-l", runner.target.User,
-	}
-	if runner.target.Port != 0 {
-		ssh = append(ssh, "-p", strconv.Itoa(runner.target.Port))
-	}
-	return append(ssh, "--", runner.target.Host, "echo "+outputMarker+"; "+shellExecCommand(args))
-}
-
-// shellExecCommand returns a shell command that replaces the shell with args, each of them quoted.
-func shellExecCommand(args []string) string {
-	line := "exec"
-	for _, arg := range args {
-		line += " " + termsafe.Quote(arg)
-	}
-	return line
+	return text, false
 }

@@ -29,6 +29,7 @@ type AgentRunner interface {
 	StartAgent(ctx context.Context, h *fleet.Host) (bool, error)
 	IsAgentStopped(ctx context.Context, h *fleet.Host) (bool, error)
 	Report(ctx context.Context, h *fleet.Host) error
+	Disconnect(ctx context.Context, h *fleet.Host)
 }
 
 // Rollout holds the fleet file and the options for [Apply].

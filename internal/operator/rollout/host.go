@@ -3,8 +3,11 @@
 package rollout
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -28,6 +31,8 @@ type applier struct {
 	bannedTPMs                map[attest.TPMID]string // host name for each TPM that this rollout has replaced
 	unchangedHosts            []string                // hosts of earlier waves that omen could not update
 	failedServer              string                  // a host of Keylime's verifier or registrar on which this rollout has failed
+
+	pendingDownloads atomic.Int32 // number of hosts that have failed with a DownloadNeededError
 }
 
 func (a *applier) run(bao *openbao.Client, diff *planner.Diff) error {
@@ -65,6 +70,7 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*planner.HostDi
 			if r.Err == nil { // a host whose withdrawal has failed gains nothing
 				r.Err = a.applyHost(bao.Child(), d, r)
 			}
+			a.disconnect(bao.Context(), d, r)
 			r.summarize(d.Steps)
 			if openbao.IsUnreachable(r.Err) {
 				bao.Fail(r.Err)
@@ -80,6 +86,21 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*planner.HostDi
 	}
 	_ = group.Wait() // errors are recorded in the results
 	return results
+}
+
+// maxIdleConnections limits the ssh processes that wait for a second plan.
+const maxIdleConnections = 64
+
+// disconnect closes the connection to a host that is done. A host that needs its EK certificate
+// continues in a second plan, so the caller of [Apply] disconnects it.
+func (a *applier) disconnect(ctx context.Context, d *planner.HostDiff, r *Result) {
+	if d.SSH == "" {
+		return
+	}
+	if errors.As(r.Err, new(*DownloadNeededError)) && a.pendingDownloads.Add(1) <= maxIdleConnections {
+		return
+	}
+	a.Runner.Disconnect(ctx, a.Fleet.Find(d.Host))
 }
 
 func (a *applier) reportProgress(p Progress) {

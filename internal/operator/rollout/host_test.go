@@ -34,6 +34,7 @@ type testRun struct {
 	identity               remote.Identity
 	joinedDocument         string
 	stopped, alreadyJoined bool
+	disconnected           bool
 	failures               map[string]error // keyed by command
 	served                 []remote.InstalledCertificate
 	commands               []string
@@ -72,6 +73,8 @@ func (r *testRun) Upgrade(_ context.Context, _ *fleet.Host, exact bool) (string,
 func (r *testRun) StartAgent(context.Context, *fleet.Host) (bool, error) {
 	return true, r.record("start")
 }
+
+func (r *testRun) Disconnect(context.Context, *fleet.Host) { r.disconnected = true }
 
 func (r *testRun) IsAgentStopped(context.Context, *fleet.Host) (bool, error) {
 	return r.stopped, r.failures["is-active"]
@@ -153,6 +156,26 @@ func (cases hostCases) run(t *testing.T, common ...func(*testRun)) {
 			err := r.applier.applyHost(r.Client, r.diff, newResult(r.diff))
 			baostub.CheckText(t, fmt.Sprintf("%s\n%s\n%v", strings.Join(r.commands, ""), r.Written(), err), tc.want, tc.unwanted)
 		})
+	}
+}
+
+func TestHostIsDisconnectedOnceItIsDone(t *testing.T) {
+	for name, tc := range map[string]struct {
+		err     error
+		waiting int32
+		want    bool
+	}{
+		"success":        {want: true},
+		"failure":        {err: errors.New("failed"), want: true},
+		"download":       {err: new(DownloadNeededError)},
+		"many downloads": {err: new(DownloadNeededError), waiting: maxIdleConnections, want: true},
+	} {
+		r := newTestRun(t)
+		r.failures["identify"] = tc.err
+		r.applier.pendingDownloads.Store(tc.waiting)
+		if err := r.applier.runPhases(r.Client, r.all); r.disconnected != tc.want {
+			t.Errorf("%s: disconnected: %t, error: %v", name, r.disconnected, err)
+		}
 	}
 }
 

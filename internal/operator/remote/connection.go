@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"context"
+	"net"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// controlPersist is how long an idle master outlives an omen that was killed. It must exceed pipeTimeout.
+const controlPersist = 10 * time.Second
+
+// A connection lets the commands for one host share a login. The first command leaves an OpenSSH
+// ControlMaster in the background. The zero value leaves everything to the operator's ssh_config.
+type connection struct {
+	options []string // for every ssh command
+	dir     string   // holds the control socket; "" unless the master belongs to omen
+	lease   net.Conn // see keepOpen
+}
+
+// newConnection decides how to share a login, without connecting. The operator's own sharing comes first.
+func newConnection(ctx context.Context, destination []string) connection {
+	config := readConfig(ctx, destination...)
+	switch {
+	case config["controlpath"] == "":
+		if readConfigWithDefault(ctx, "ControlPath unset", destination...)["controlpath"] == "" {
+			return connection{} // the operator has set "ControlPath none"
+		}
+	case strings.HasPrefix(config["controlmaster"], "auto") && config["controlpersist"] != "no":
+		return connection{}
+	case hasRunningMaster(ctx, destination):
+		return connection{options: []string{"-o", "ControlMaster=no"}}
+	}
+	dir, err := createPrivateDir()
+	if err != nil {
+		return connection{} // separate logins work too
+	}
+	c := connection{dir: dir}
+	c.options = []string{"-S", c.socket(), "-o", "ControlMaster=auto", "-o", "ControlPersist=" + controlPersist.String()}
+	return c
+}
+
+func hasRunningMaster(ctx context.Context, destination []string) bool {
+	// With "ControlMaster yes", ssh would ignore -O and log in.
+	return sshCommand(ctx, append([]string{"-o", "ControlMaster=no", "-O", "check"}, destination...)...).Run() == nil
+}
+
+// socketParentPattern matches the directories that suit a control socket. ssh expands % and $ in the path,
+// and adds 17 bytes to it. The result must fit into 107 bytes.
+var socketParentPattern = regexp.MustCompile(`^/[\w/.-]{0,60}$`)
+
+// createPrivateDir creates a temporary directory with mode 0700, in $TMPDIR if possible.
+func createPrivateDir() (string, error) {
+	if socketParentPattern.MatchString(os.TempDir()) {
+		if dir, err := os.MkdirTemp("", "omen-ssh-"); err == nil {
+			return dir, nil
+		}
+	}
+	return os.MkdirTemp("/tmp", "omen-ssh-")
+}
+
+func (c *connection) socket() string { return c.dir + "/socket" }
+
+// keepOpen connects to the socket of omen's master, if that is running. A master with a client is not
+// idle, so it lasts while omen waits for another host or for the operator, but not after omen has died.
+func (c *connection) keepOpen(ctx context.Context) {
+	if c.dir == "" {
+		return
+	}
+	lease, err := new(net.Dialer).DialContext(ctx, "unix", c.socket())
+	if err != nil {
+		return
+	}
+	if c.lease != nil {
+		c.lease.Close()
+	}
+	c.lease = lease
+}
+
+// sharingFailurePattern matches what ssh prints if it cannot create the socket, or if a jump host or
+// ProxyCommand has failed. Under ControlPersist, ssh discards the message of such a proxy.
+var sharingFailurePattern = regexp.MustCompile(`muxserver_listen|unix_listener|new control master|_exchange_identification|closed by UNKNOWN|UNKNOWN port \d+: `)
+
+// mayHaveCaused reports whether a separate login might succeed, or show the reason for a failure. That
+// excludes a refused login, because every further attempt counts towards a ban.
+func (c *connection) mayHaveCaused(e *Error) bool {
+	if c.dir == "" || !e.notStarted || e.Code != exitSSHFailed {
+		return false
+	}
+	hasLoggedIn := c.lease != nil
+	return hasLoggedIn || sharingFailurePattern.MatchString(e.Message)
+}
+
+// close stops omen's master, even if ctx is cancelled. Later commands log in separately.
+func (c *connection) close(ctx context.Context) {
+	if c.dir == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), controlPersist)
+	defer cancel()
+	// This fails if no login has succeeded. After any other failure, ControlPersist stops the master.
+	_ = sshCommand(ctx, "-F", os.DevNull, "-S", c.socket(), "-O", "exit", "unused").Run()
+	if c.lease != nil {
+		c.lease.Close()
+	}
+	_ = os.RemoveAll(c.dir)
+	*c = connection{}
+}
