@@ -33,7 +33,7 @@ func (a runtimePolicyArgs) inputs(sources []string) runtimepolicy.Inputs {
 
 type createPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
-	Sources           []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format, or a directory with the root file system of an image."`
+	Sources           []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format (- for standard input), or a directory with the root file system of an image."`
 	Replace           bool     `help:"Discard an existing policy with this name. Hosts that still run versions which the sources lack will fail attestation."`
 }
 
@@ -72,7 +72,7 @@ func printAddedRules(w io.Writer, r runtimepolicy.Result) {
 
 type addToPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
-	Sources           []string `arg:"" optional:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format, or a directory with the root file system of an image."`
+	Sources           []string `arg:"" optional:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format (- for standard input), or a directory with the root file system of an image."`
 }
 
 // Help returns the long description for "omen runtime-policy add --help".

@@ -62,12 +62,15 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(1, "omen runtime-policy create ../base image", "not a policy name")
 	expect(0, "omen runtime-policy create base image", "with 1 digest.")
 	expect(1, "omen runtime-policy create base tool.deb", "already has")
-	expect(1, "omen runtime-policy add base tool.deb spec", "read spec: not a .deb")
+	expect(1, "omen runtime-policy add base tool.deb spec", "read spec: line 1 is not")
 	expect(0, "omen runtime-policy add base tool.deb RPMS/tool.rpm", "added 2 digests, 3 in total")
 	expect(0, "omen runtime-policy add base tool.deb --json", `"added": 0`, `"total": 3`)
 
 	digest := func(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(content))) }
 	expect(0, "keylime_tenant -c showruntimepolicy --runtime-policy-name base", digest("image"), digest("deb"), digest("rpm"), "boot_aggregate$")
+
+	expect(0, `echo >'a\x2db'; sha256sum /run/a*x2db | omen runtime-policy create piped -`, "with 1 digest.")
+	expect(0, "sha256sum --tag /run/a*x2db | omen runtime-policy add piped /dev/stdin", "added 0 digests")
 
 	expect(2, "omen runtime-policy add base", "expected a source")
 	expect(1, "omen runtime-policy add base --ima-key spec", "not a single certificate")

@@ -18,8 +18,6 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
-
-	"funlab.casa/omen/internal/util/errhint"
 )
 
 // maxEntries limits an allowlist. A policy of this size is near the verifier's upload limit.
@@ -48,6 +46,9 @@ func readSources(ctx context.Context, sources []string) (allowlist, error) {
 // addSource recognizes a package by its content, whatever its file name is.
 func (l allowlist) addSource(ctx context.Context, source string) error {
 	info, err := os.Stat(source)
+	if source == "-" && errors.Is(err, fs.ErrNotExist) {
+		return l.addChecksums(os.Stdin)
+	}
 	if err != nil {
 		return err
 	}
@@ -65,11 +66,8 @@ func (l allowlist) addSource(ctx context.Context, source string) error {
 		return l.addDeb(ctx, source)
 	case strings.HasPrefix(magic, "\xed\xab\xee\xdb"):
 		return l.addRPM(ctx, source)
-	case checksumsMagic.MatchString(magic):
-		return l.addChecksums(source)
 	}
-	return errhint.Errorf("if this is an image, mount or unpack it, and pass the directory. For a single program, pass a file with the output of sha256sum",
-		"not a .deb file, an .rpm file, a list of checksums or a directory")
+	return l.addChecksumFile(source)
 }
 
 func readMagic(name string) (string, error) {
@@ -101,7 +99,7 @@ func (l allowlist) add(digest string, paths ...string) error {
 		name = strings.ReplaceAll(name, " ", "_") // as the kernel does in the IMA log
 		// keylime-policy reads one entry per line, so a line break could smuggle in another entry.
 		if !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
-			return fmt.Errorf("a runtime policy cannot hold the file name %q", name)
+			return fmt.Errorf("a runtime policy cannot hold the file name %.300q", name)
 		}
 		if len(l) >= maxEntries {
 			return fmt.Errorf("more than %d programs", maxEntries)

@@ -135,7 +135,7 @@ func TestTruncatedPackagesAreRejected(t *testing.T) {
 func TestUnsuitableSourcesAreRejected(t *testing.T) {
 	image := newTree(t)
 	wantError(t, image+"/missing.deb", "no such file")
-	wantError(t, image+"/usr/share/data", "not a .deb file")
+	wantError(t, image+"/usr/share/data", "line 1 is not in the format")
 	wantError(t, image+"/usr", "not a root file system")
 	writeFile(t, image+"/usr/bin/two\nlines", program, 0o755)
 	wantError(t, image, "cannot hold the file name")
