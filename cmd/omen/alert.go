@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"strings"
@@ -65,7 +66,8 @@ func (c *statusCommand) sendAlert(s *session, level alarm.Level, reason string) 
 	}
 	command.Stderr = s.stderr
 	command.WaitDelay = time.Second
-	if err := command.Run(); err != nil {
-		termsafe.Fprintf(s.stderr, "omen: cannot send the alert with %s: %s\n", c.Alert, err)
+	// A background child of a program that has succeeded may keep its output open.
+	if output, err := command.Output(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		termsafe.Fprintf(s.stderr, "omen: cannot send the alert with %s: %s\n", c.Alert, termsafe.WithOutput(err, string(output)))
 	}
 }

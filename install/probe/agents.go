@@ -104,8 +104,8 @@ func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	}
 	// API version 3 responds to the GET of an attestation with status 201.
 	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusCreated {
-		response.Body.Close()
-		return nil, &StatusError{Method: http.MethodGet, URL: url, Status: response.StatusCode}
+		defer response.Body.Close()
+		return nil, withServerMessage(&StatusError{Method: http.MethodGet, URL: url, Status: response.StatusCode}, response.Body)
 	}
 	return response, nil
 }

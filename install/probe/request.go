@@ -110,7 +110,7 @@ func doJSON(ctx context.Context, client *http.Client, method, url string, out an
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return &StatusError{Method: method, URL: url, Status: response.StatusCode}
+		return withServerMessage(&StatusError{Method: method, URL: url, Status: response.StatusCode}, response.Body)
 	}
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
 	if err == nil && len(body) > maxResponseSize {

@@ -113,11 +113,12 @@ func (s *Session) newRequest(ctx context.Context, r Request) (*http.Request, err
 	return request, err
 }
 
-// withServerMessage adds the reason that Keylime gives in the body of an error response.
+// withServerMessage adds the reason that Keylime or a proxy gives in the body of an error response.
 func withServerMessage(failure *StatusError, body io.Reader) error {
 	var response struct{ Status string }
-	if json.NewDecoder(io.LimitReader(body, maxErrorBody)).Decode(&response) != nil || response.Status == "" {
-		return failure
+	text, _ := io.ReadAll(io.LimitReader(body, maxErrorBody)) // a part of the reason helps too
+	if json.Unmarshal(text, &response) != nil || response.Status == "" {
+		return termsafe.WithBody(failure, bytes.NewReader(text))
 	}
 	return fmt.Errorf("%w: %s", failure, termsafe.ShortLine(response.Status, maxEventLength))
 }

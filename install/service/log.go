@@ -11,6 +11,8 @@ import (
 	"os/exec"
 
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/util/sysquery"
 )
 
 // Limits on how much RecentLog returns.
@@ -27,7 +29,7 @@ var ErrNoLog = errors.New("the service has no log")
 func RecentLog(ctx context.Context, c Controller) (string, error) {
 	switch c := c.(type) {
 	case *Unit:
-		text, err := exec.CommandContext(ctx, "journalctl", "--quiet", "--output=cat", "--lines="+recentLogLines, "--unit="+c.name).Output()
+		text, err := sysquery.Output(exec.CommandContext(ctx, "journalctl", "--quiet", "--output=cat", "--lines="+recentLogLines, "--unit="+c.name))
 		if err != nil {
 			return "", fmt.Errorf("read the journal of %s: %w", c.name, err)
 		}

@@ -108,6 +108,9 @@ func (e *Error) classifyTransportError(err error) {
 		e.Kind = KindRedirect
 		e.Status = redirectErr.status
 		e.Message = ""
+		if redirectErr.target != "" {
+			e.Message = fmt.Sprintf("to %.200q", redirectErr.target)
+		}
 	case errors.As(err, &tooLongErr):
 		e.Kind = KindBadResponse
 		e.Message = fmt.Sprintf("the response is longer than %d bytes", tooLongErr.Limit)

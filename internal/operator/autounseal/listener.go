@@ -109,6 +109,7 @@ func readStatus(response *http.Response) (sealStatus, error) {
 		err = json.Unmarshal(data, &body)
 	}
 	if response.StatusCode != http.StatusOK {
+		// Any other text in the body is left out, because it might repeat a key share.
 		err = &api.ResponseError{StatusCode: response.StatusCode, Errors: body.Errors}
 	} else if err == nil && body.Type == "" {
 		err = errors.New("the response is not from OpenBao")

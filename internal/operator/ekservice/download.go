@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Limits of one download. Intel's response is a certificate of about 1 KiB in base64 and JSON.
@@ -66,9 +67,9 @@ func (r *Request) get(ctx context.Context, client *http.Client) ([]byte, error) 
 	case code == http.StatusNotFound:
 		return nil, ErrNotFound
 	case code >= 300 && code < 400:
-		return nil, fmt.Errorf("the server redirects to another address, which is not followed (HTTP %d)", code)
+		return nil, fmt.Errorf("the server redirects to another address, which is not followed (HTTP %d to %.200q)", code, response.Header.Get("Location"))
 	case code != http.StatusOK:
-		return nil, fmt.Errorf("the server responds with HTTP %d", code)
+		return nil, termsafe.WithBody(fmt.Errorf("the server responds with HTTP %d", code), response.Body)
 	}
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
 	if len(body) > maxResponseSize {

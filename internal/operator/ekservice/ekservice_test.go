@@ -112,6 +112,7 @@ func TestDownloadRejectsBadResponses(t *testing.T) {
 	}
 	for want, handler := range map[string]http.HandlerFunc{
 		"no certificate for this TPM": http.NotFound,
+		"HTTP 403: blocked":           func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "blocked", http.StatusForbidden) },
 		"HTTP 500":                    func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) },
 		"not followed": func(w http.ResponseWriter, r *http.Request) {
 			if r.Host != AMDHost {

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sysquery"
 	"funlab.casa/omen/tss2"
 )
 
@@ -102,7 +103,7 @@ func (c config) clientCertificate(ctx context.Context, tpmDevice string) (tls.Ce
 		// Go's standard library cannot decrypt PKCS #8.
 		command := exec.CommandContext(ctx, "openssl", "pkey", "-passin", "stdin", "-in", keyFile)
 		command.Stdin = strings.NewReader(strings.Trim(c.Settings["client_key_password"], `" `) + "\n")
-		if key, err = command.Output(); err != nil {
+		if key, err = sysquery.Output(command); err != nil {
 			return tls.Certificate{}, fmt.Errorf("decrypt %s with openssl and client_key_password: %w", keyFile, err)
 		}
 	}

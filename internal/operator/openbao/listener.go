@@ -3,6 +3,7 @@
 package openbao
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -20,6 +21,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/dial"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // probeTimeout bounds the whole probe of one address.
@@ -62,9 +64,10 @@ func ProbeListener(ctx context.Context, address string, document *joindoc.Docume
 	}
 	defer response.Body.Close()
 	var status struct{ Sealed *bool }
-	err = json.NewDecoder(io.LimitReader(response.Body, 64<<10)).Decode(&status)
+	var body bytes.Buffer
+	err = json.NewDecoder(io.TeeReader(io.LimitReader(response.Body, 64<<10), &body)).Decode(&status)
 	if err != nil || status.Sealed == nil || response.TLS == nil {
-		return Listener{}, fmt.Errorf("%w (HTTP %d)", ErrNotOpenBao, response.StatusCode)
+		return Listener{}, termsafe.WithBody(fmt.Errorf("%w (HTTP %d)", ErrNotOpenBao, response.StatusCode), io.MultiReader(&body, response.Body))
 	}
 	listener := Listener{Sealed: *status.Sealed}
 	name := request.URL.Hostname()

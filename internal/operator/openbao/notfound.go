@@ -14,6 +14,7 @@ import (
 	"github.com/openbao/openbao/api/v2"
 
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // OpenBao responds with 404 both when a record does not exist and when it cannot route a request.
@@ -84,7 +85,7 @@ func checkNotFound(response *http.Response) error {
 		RequestID *string `json:"request_id"` // set in a 404 that carries warnings or metadata
 	}
 	if json.Unmarshal(body, &fields) != nil || fields.Errors == nil && fields.RequestID == nil {
-		return errNonOpenBao404
+		return termsafe.WithBody(errNonOpenBao404, bytes.NewReader(body))
 	}
 	response.Body = io.NopCloser(bytes.NewReader(body))
 	return nil

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sysquery"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -75,14 +76,17 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	default:
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
 	}
-	output, err := query.Output()
+	output, err := sysquery.Output(query)
 	if errors.Is(err, exec.ErrNotFound) {
 		// Without a version, the package can still be installed on hosts that lack omen-agent.
 		return nil
 	}
 	fields := strings.Fields(string(output))
-	if err != nil || len(fields) != 3 {
-		return errhint.Errorf("copy or build the package again", "%s is damaged: %s cannot read it", p.File, query.Args[0])
+	if err == nil && len(fields) != 3 {
+		err = fmt.Errorf("unexpected output %.100q", output)
+	}
+	if err != nil {
+		return errhint.Errorf("copy or build the package again", "%s is damaged: %s cannot read it: %w", p.File, query.Args[0], err)
 	}
 	if fields[0] != "omen-agent" {
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is the package %s", p.File, fields[0])
@@ -164,11 +168,11 @@ esac >&2
 // upgrade, the same must be true afterwards.
 const upgradeScript = `omen-agent verify </dev/null >/dev/null 2>&1 && served=yes || served=
 systemctl is-active --quiet omen-agent.service 2>/dev/null && ran=yes || ran=
-` + installScript + `fails() { echo "omen-agent: error: $1" >&2; exit 1; }
-omen-agent version >/dev/null || fails "the new omen-agent does not run"
+` + installScript + `fails() { printf 'omen-agent: error: %s' "$1" | tr '\n' ' ' >&2; exit 1; }
+reason=$(omen-agent version 2>&1) || fails "the new omen-agent does not run: exit code $?${reason:+: $reason}"
 seconds=0
 while [ "$ran" ] && ! systemctl is-active --quiet omen-agent.service; do
-	[ $((seconds += 1)) -le 60 ] || fails "omen-agent.service is not active a minute after the upgrade"
+	[ $((seconds += 1)) -le 60 ] || fails "omen-agent.service is not active a minute after the upgrade: $(journalctl -q -o cat -n 5 -u omen-agent.service 2>&1)"
 	sleep 1
 done
 [ -z "$served" ] || omen-agent verify >/dev/null`

@@ -12,6 +12,9 @@ import (
 	"os"
 	"path"
 	"strings"
+
+	"funlab.casa/omen/internal/util/sysquery"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // agentPath is the path at which the packages install omen-agent.
@@ -33,7 +36,7 @@ func (p *Package) agentDigest(ctx context.Context) (string, error) {
 }
 
 func digestInRPM(ctx context.Context, file *os.File) (string, error) {
-	list, err := packageCommand(ctx, file, "rpm", "-qp", "--nosignature", "--qf", `[%{FILEDIGESTS} %{FILENAMES}\n]`).Output()
+	list, err := sysquery.Output(packageCommand(ctx, file, "rpm", "-qp", "--nosignature", "--qf", `[%{FILEDIGESTS} %{FILENAMES}\n]`))
 	if err != nil {
 		return "", err
 	}
@@ -49,6 +52,8 @@ func digestInDeb(ctx context.Context, file *os.File) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	unpack := packageCommand(ctx, file, "dpkg-deb", "--fsys-tarfile")
+	stderr := &tailBuffer{limit: maxMessageBytes}
+	unpack.Stderr = stderr
 	files, err := unpack.StdoutPipe()
 	if err != nil {
 		return "", err
@@ -57,9 +62,10 @@ func digestInDeb(ctx context.Context, file *os.File) (string, error) {
 		return "", err
 	}
 	digest, err := digestInTar(files)
-	cancel() // the rest of the archive is not needed
+	cancel()          // the rest of the archive is not needed
+	_ = files.Close() // also stops the children of dpkg-deb
 	_ = unpack.Wait()
-	return digest, err
+	return digest, termsafe.WithOutput(err, stderr.String())
 }
 
 func digestInTar(files io.Reader) (string, error) {

@@ -116,7 +116,7 @@ func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error)
 		err = identity.TPM.Check()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", runner, err)
+		return nil, fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", runner, termsafe.WithOutput(err, string(output)))
 	}
 	return identity, nil
 }
@@ -157,7 +157,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 		} `json:"not_proven"`
 	}
 	if err := json.Unmarshal(output, &result); err != nil {
-		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", runner, err)
+		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", runner, termsafe.WithOutput(err, string(output)))
 	}
 	served = make([]InstalledCertificate, 0, len(result.Certificates))
 	for _, cert := range result.Certificates {

@@ -52,6 +52,7 @@ func TestIdentify(t *testing.T) {
 	must.OK(t, os.WriteFile(deb, []byte("!<arch>\n"+strings.Repeat("x", 1<<20)), 0o600))
 	_, err = ReadPackages(t.Context(), []string{deb})
 	checkError(t, err, "is damaged", "build the package again")
+	checkError(t, err, "dpkg-deb: error: ", "")
 	deb = buildAgentDeb(t, "0.3.0", runtime.GOARCH, strings.Repeat("x", 1<<20))
 	client.Packages, err = ReadPackages(t.Context(), []string{deb})
 	must.OK(t, err)

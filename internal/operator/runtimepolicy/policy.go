@@ -216,8 +216,8 @@ func (c *change) build(ctx context.Context, base []byte) ([]byte, error) {
 	for _, file := range c.keyFiles {
 		args = append(args, "--add-ima-signature-verification-key="+file)
 	}
-	if _, err := runTool(ctx, "keylime-policy", args...); err != nil {
-		return nil, err
+	if output, err := runTool(ctx, "keylime-policy", args...); err != nil {
+		return nil, fmt.Errorf("%w%s", err, errorSuffix(output))
 	}
 	return safefs.ReadFile(policy, maxOutputSize)
 }

@@ -82,7 +82,7 @@ func streamTool(ctx context.Context, stdin io.Reader, read func(io.Reader) error
 		cancel()
 		_ = stdout.Close() // also stops the program's children
 		_ = command.Wait()
-		return fmt.Errorf("read the output of %s: %w", name, err)
+		return fmt.Errorf("read the output of %s: %w%s", name, err, errorSuffix(string(stderr.tail)))
 	}
 	if err := command.Wait(); err != nil {
 		return fmt.Errorf("%s: %w%s", name, err, errorSuffix(string(stderr.tail)))
@@ -90,14 +90,15 @@ func streamTool(ctx context.Context, stdin io.Reader, read func(io.Reader) error
 	return nil
 }
 
-// errorSuffix formats the last line of a program's output for the end of an error message.
+// errorSuffix formats the last lines of a program's output for the end of an error message. The very last
+// line is often only a summary.
 func errorSuffix(output string) string {
 	output = strings.TrimSpace(output)
 	if output == "" {
 		return ""
 	}
-	lastLine := output[strings.LastIndexByte(output, '\n')+1:]
-	return ": " + termsafe.ShortLine(lastLine, maxErrorSize)
+	lines := strings.Split(output, "\n")
+	return ": " + termsafe.ShortLine(strings.Join(lines[max(0, len(lines)-3):], "; "), 2*maxErrorSize)
 }
 
 // A tailWriter keeps the last maxErrorSize bytes that were written to it.

@@ -4,7 +4,7 @@
 // directly: package databases, and the name service with its NSS modules (SSSD, LDAP, systemd).
 // Start reading at [Run].
 //
-// Each program is started by its absolute path, with a fixed environment, a timeout and a limit on
+// Run starts each program by its absolute path, with a fixed environment, a timeout and a limit on
 // its output. The package never starts a shell or modifies the system. [Getent] rejects names that
 // getent would parse as an option.
 package sysquery
@@ -19,6 +19,8 @@ import (
 	"os/exec"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Limits for one query. The timeout is long, because the name service waits several seconds for
@@ -38,8 +40,11 @@ func Run(ctx context.Context, program string, args ...string) (string, error) {
 	cmd.Env = []string{"LC_ALL=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"}
 	cmd.WaitDelay = time.Second // in case a child process keeps stdout open
 	var stdout limitedBuffer
+	var stderr truncatingBuffer
 	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	err := cmd.Run()
+	err = termsafe.WithOutput(err, string(stderr))
 	if stdout.tooLong {
 		err = fmt.Errorf("%s: output exceeds %d KiB", program, maxOutput>>10)
 	}
@@ -62,6 +67,23 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 		return 0, errors.New("too long")
 	}
 	return b.Builder.Write(p)
+}
+
+// truncatingBuffer stores the first maxOutput bytes, and discards the rest.
+type truncatingBuffer []byte
+
+func (b *truncatingBuffer) Write(p []byte) (int, error) {
+	*b = append(*b, p[:min(len(p), maxOutput-len(*b))]...)
+	return len(p), nil
+}
+
+// Output is like [exec.Cmd.Output], but its error includes what the program has printed to standard error.
+func Output(cmd *exec.Cmd) ([]byte, error) {
+	output, err := cmd.Output()
+	if exitErr, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = termsafe.WithOutput(err, string(exitErr.Stderr))
+	}
+	return output, err
 }
 
 // getentPaths lists the locations of getent in different distributions.

@@ -16,8 +16,8 @@ func TestRun(t *testing.T) {
 	if output, err := Run(t.Context(), "/usr/bin/env"); err != nil || strings.Contains(output, "SECRET") || !strings.Contains(output, "LC_ALL=C") {
 		t.Errorf("%q, %v", output, err)
 	}
-	if _, err := Run(t.Context(), "/bin/sh", "-c", "exit 3"); err == nil {
-		t.Error("got no error for exit status 3")
+	if _, err := Run(t.Context(), "/bin/sh", "-c", "echo locked >&2; exit 3"); err == nil || err.Error() != "exit status 3: locked" {
+		t.Errorf("got %v", err)
 	}
 }
 
