@@ -261,3 +261,24 @@ func TestInvalidSSHUserDoesNotBlameValidAddress(t *testing.T) {
 func testTPMID(digit string) string { return "sha256-" + strings.Repeat(digit, 64) }
 
 const oneHostFile = serverLine + "[host.a]\nnginx = [\"a.test\"]\n"
+
+// Allocated bytes stand for time here, because they do not depend on the machine's load.
+func TestCostOfErrorsIsLinear(t *testing.T) {
+	bytesPerHost := func(hosts uint64) uint64 {
+		text := []byte(serverLine)
+		for i := range hosts {
+			text = fmt.Appendf(text, "[host.h%d]\nnginx = 'h%[1]d.test'\nadress = 'h'\n", i)
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := Parse("f", text)
+		runtime.ReadMemStats(&after)
+		if !strings.Contains(fmt.Sprint(err), `f:4: unknown key "adress"`) {
+			t.Fatal(err)
+		}
+		return (after.TotalAlloc - before.TotalAlloc) / hosts
+	}
+	if small, large := bytesPerHost(100), bytesPerHost(2000); large > 2*small {
+		t.Errorf("a host takes %d bytes in a small file, but %d in a large file", small, large)
+	}
+}

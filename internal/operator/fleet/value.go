@@ -3,7 +3,7 @@
 package fleet
 
 import (
-	"errors"
+	"fmt"
 
 	"github.com/BurntSushi/toml"
 
@@ -62,19 +62,15 @@ func wrapValues(meta *toml.MetaData, raw map[string]toml.Primitive) map[string]v
 	return table
 }
 
-// failingUnmarshaler always fails to decode. The resulting error from the TOML library contains the
-// value's line number.
-type failingUnmarshaler struct{}
-
-// UnmarshalTOML implements toml.Unmarshaler. It always returns an error.
-func (*failingUnmarshaler) UnmarshalTOML(any) error { return errors.New("refused") }
-
 // line returns the line number on which the value starts. For an implicit table, which has no
 // header line, it returns the line of the table's first value.
 func (v value) line() int {
-	var parseErr toml.ParseError
-	if errors.As(v.meta.PrimitiveDecode(v.raw, new(failingUnmarshaler)), &parseErr) && parseErr.Position.Line > 0 {
-		return parseErr.Position.Line
+	// The TOML library reveals positions only in errors, and no value fits a channel. A toml.ParseError
+	// has the line as a field, but the library scans the whole file to create one.
+	message := fmt.Sprint(v.meta.PrimitiveDecode(v.raw, new(chan struct{})))
+	var line int
+	if _, err := fmt.Sscanf(message, "toml: line %d", &line); err == nil {
+		return line
 	}
 	firstLine := 0
 	table, _ := v.asTable()

@@ -253,6 +253,10 @@ func TestLoadRejectsUntrustedOrUnreadableFile(t *testing.T) {
 	}
 	writeFile(t, path, strings.Repeat("#", maxFileSize+1), 0o644)
 	wantError("too large")
+	var tooLarge *Error
+	if _, err := Load(path); !errors.As(err, &tooLarge) || !strings.HasPrefix(tooLarge.Hint, "shorten") {
+		t.Errorf("too large: %#v", err)
+	}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}

@@ -213,6 +213,8 @@ func permissionHint(path string, err error) string {
 		return `run "chown root:" and "chmod go-w" on the path in the message`
 	case errors.Is(err, errReadableByOthers):
 		return `run "chmod go=" on the path in the message`
+	case errors.Is(err, safefs.ErrTooLarge):
+		return "shorten " + path + ", or check that it is the right file"
 	default:
 		return "make " + path + " readable"
 	}
