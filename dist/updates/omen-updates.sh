@@ -18,10 +18,13 @@ done
 cd "$STATE_DIRECTORY"
 mkdir -p {lists,archives}/partial empty
 
-# apt verifies the downloads. It runs nothing from the image.
+# apt verifies the downloads. It runs nothing from the image. It keeps this machine's proxy, but not
+# its pins or its default release, which would hold updates back.
 apt=(apt-get -qq -o Dir::Cache="$PWD" -o Dir::State::lists="$PWD/lists"
 	-o Dir::State::status="$IMAGE/var/lib/dpkg/status" -o Dir::State::extended_states="$PWD/states"
 	-o Dir::Etc::sourcelist="$SOURCES" -o Dir::Etc::sourceparts="$PWD/empty"
+	-o Dir::Etc::preferences="$PWD/empty/none" -o Dir::Etc::preferencesparts="$PWD/empty"
+	-o APT::Default-Release= -o Dir::Cache::archives="$PWD/archives"
 	-o Dir::Etc::trustedparts="$IMAGE/etc/apt/trusted.gpg.d" -o Debug::NoLocking=1 -o Acquire::Languages=none)
 "${apt[@]}" --error-on=any update
 "${apt[@]}" autoclean
@@ -41,7 +44,10 @@ done
 (
 	cd next
 	apt-ftparchive packages . >Packages
-	release=$(apt-ftparchive -o APT::FTPArchive::Release::Origin=omen-updates release .)
+	# The index expires after a week, so that hosts notice a stopped timer or a replayed index. Every run
+	# therefore signs a new index, even without updates.
+	release=$(apt-ftparchive -o APT::FTPArchive::Release::Origin=omen-updates \
+		-o APT::FTPArchive::Release::ValidTime=$((7 * 24 * 3600)) release .)
 	gpg --batch --clearsign <<<"$release" >InRelease
 )
 mv public previous

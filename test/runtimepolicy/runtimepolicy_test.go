@@ -84,8 +84,10 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(1, timerEnvironment+"POLICY=base IMAGE=/run/unmounted bash omen-updates.sh", "missing or empty")
 	expect(1, timerEnvironment+"POLICY=other bash omen-updates.sh", "has no runtime policy")
 	expect(0, "test ! -e state/public")
-	expect(0, timerEnvironment+"POLICY=base bash omen-updates.sh", "added 1 digest, 5 in total")
+	expect(0, timerEnvironment+pinScript+"POLICY=base bash omen-updates.sh", "added 1 digest, 5 in total")
 	expect(0, downloadScript, "tool_1%3a4_all.deb")
+	expect(0, timerEnvironment+"echo >state/public/InRelease; POLICY=base bash omen-updates.sh", "added 0 digests")
+	expect(0, `field() { date +%s -d "$(sed -n "s/^$1: //p" state/public/InRelease)"; }; echo valid for $(($(field Valid-Until) - $(field Date))) s`, "valid for 604800 s")
 
 	expect(0, guideCommands(t, "docs/keylime.md#remove-old-versions"), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "still run the old versions")
 }
@@ -106,6 +108,13 @@ echo hook >files/usr/local/bin/after-renewal
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ima.key -subj /CN=ima -outform DER -out ima.der`
 
 const timerEnvironment = "export IMAGE=/run/image SOURCES=/run/upstream.list GNUPGHOME=/run/key STATE_DIRECTORY=/run/state APT_CONFIG=/run/apt.conf\n"
+
+// pinScript gives the tenant's host apt settings that would each keep the update from being published.
+const pinScript = `mkdir pins
+printf 'Package: tool\nPin: version 1\nPin-Priority: 1001\n' >pins/tool
+echo 'APT::Default-Release "now"; Dir::Etc::preferences "/run/pins/tool"; Dir::Etc::preferencesparts "/run/pins"; Dir::Cache::archives "/run/pins";' | cat apt.conf - >pinned.conf
+APT_CONFIG=/run/pinned.conf
+`
 
 // upstreamScript creates a signed repository with an update for the image.
 const upstreamScript = `umask 022
