@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -168,20 +167,14 @@ func compareWithNearest(options []string, accepted [][]string) Violation {
 	return Violation{CheckOptions, "kernel command line: " + strings.Join(changes, ", "), Settings{Options: slices.Concat(added, removed)}}
 }
 
-// unsafeToSuggest matches the options that a host must not get into fleet.toml: wildcards, and the
-// options that replace the first program. The kernel ignores a quote before an option's name.
-var unsafeToSuggest = regexp.MustCompile(`\*|^"?(?:init|rdinit|initrd)=`)
-
 // SettingsToAccept returns the lines for fleet.toml with which the policy would accept a boot. It
-// returns nil if no setting is needed, or if no safe setting can accept the boot.
+// returns nil if no setting is needed, or if no safe setting can accept the boot. Of the kernel's options,
+// it suggests only the known volatile ones, because many others open a root shell.
 func (p *Policy) SettingsToAccept(f *Facts) (lines []string) {
 	relaxed := *p
 	for _, v := range p.Evaluate(f) {
-		if slices.ContainsFunc(v.remedy.Options, unsafeToSuggest.MatchString) {
-			return nil
-		}
 		relaxed.Signers = append(without(relaxed.Signers, v.remedy.Signers), v.remedy.Signers...)
-		options := generalize(v.remedy.Options)
+		options := volatilePatterns(v.remedy.Options)
 		relaxed.Options = append(without(relaxed.Options, options), options...)
 	}
 	if relaxed.Check() != nil || len(relaxed.Evaluate(f)) > 0 {

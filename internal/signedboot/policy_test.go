@@ -20,9 +20,9 @@ func TestCommandLineChanges(t *testing.T) {
 	for _, tc := range []struct{ line, violation, setting string }{
 		{"root=a  ro splash crashkernel=1G-4G:192M,4G-:256M panic=-1", "", ""},
 		{"root=a pages=16 ro", "", ""},
-		{"root=a ro nosmt", `added "nosmt"`, `boot_options = ["pages=*", "nosmt"]`},
-		{"root=a", `removed "ro"`, `boot_options = ["pages=*", "ro"]`},
-		{"root=b ro", `added "root=b", removed "root=a"`, `boot_options = ["pages=*", "root=b", "root=a"]`},
+		{"root=a ro nosmt", `added "nosmt"`, ""},
+		{"root=a", `removed "ro"`, ""},
+		{"root=b ro", `added "root=b", removed "root=a"`, ""},
 		{"root=a ro ostree=/a/0 ostree=/b/0", "added", `boot_options = ["pages=*", "ostree=*"]`},
 		{"root=a ro rootflags=subvol=@/.snapshots/8/snapshot", "added", `boot_options = ["pages=*", "rootflags=subvol=*.snapshots/*"]`},
 		{"ro root=a", "reordered", ""},
@@ -31,12 +31,14 @@ func TestCommandLineChanges(t *testing.T) {
 		{"root=a ro console=*", "added", ""},
 		{"root=a ro init=/bin/bash", "added", ""},
 		{`root=a ro "init=/bin/bash"`, "added", ""},
+		{"root=a ro rd.break", "added", ""},
+		{"root=a ro ostree=/a/0 systemd.debug_shell", "added", ""},
 		{"root=a ro rdinit=/bin/sh", "added", ""},
 		{"root=a ro initrd=/other", "added", ""},
 		{"root=a ro pages=1\tsingle", `added "pages=1\tsingle"`, ""},
 		{"root=a ro pages=\u00a0single", "added", ""}, // the kernel treats the byte 0xa0 as a space
 		{"root=a ro quiet\nsingle", "added", ""},
-		{`root=a pages=" ro`, "added", `boot_options = ["pages=*", "pages=\""]`},
+		{`root=a pages=" ro`, "added", ""},
 	} {
 		p := policyFor(t, bootWith("root=a ro quiet"))
 		p.Options = []string{"pages=*"}
@@ -118,7 +120,7 @@ func TestSignerMustBeRecordedOrConfigured(t *testing.T) {
 }
 
 func TestNoSettingIsSuggestedUnlessItSuffices(t *testing.T) {
-	boot := bootWith("ro nosmt")
+	boot := bootWith("ro ostree=/a/0")
 	boot.OtherSteps = []string{"rmmod tpm"}
 	if got := policyFor(t, bootWith("ro")).SettingsToAccept(boot); got != nil {
 		t.Errorf("got %q", got)

@@ -50,14 +50,13 @@ func (v VolatileOption) matcher() func(option string) bool {
 	return regexp.MustCompile("^" + optionExpression(v.pattern) + "$").MatchString
 }
 
-// generalize replaces volatile options with their patterns, so that a suggested setting also covers
-// the next update.
-func generalize(options []string) []string {
+// volatilePatterns returns the patterns of the volatile options among options. Unlike the options
+// themselves, the patterns also cover the next update.
+func volatilePatterns(options []string) (patterns []string) {
 	for _, v := range volatileOptions() {
-		others := slices.DeleteFunc(slices.Clone(options), v.matcher())
-		if len(others) < len(options) {
-			options = append(others, v.pattern)
+		if slices.ContainsFunc(options, v.matcher()) {
+			patterns = append(patterns, v.pattern)
 		}
 	}
-	return options
+	return patterns
 }

@@ -136,12 +136,12 @@ func (s *site) updateDBX() {
 }
 
 // editCommandLine adds an option that opens a root shell on a console. It then accepts the option
-// with the line that omen prints.
+// in fleet.toml.
 func (s *site) editCommandLine() {
 	s.guest.mustRun(`sed -i '/^\s*linux\s/s/$/ systemd.debug_shell/' /boot/grub/grub.cfg`)
 	s.guest.reboot()
 	s.guest.runAndMatch("3", "omen-agent report", "boot-policy")
-	line := s.runAndMatch("0", "omen host node1", `^boot +REFUSED`, `kernel command line: added "systemd.debug_shell"$`, `(boot_options = .*)`)
-	s.mustRun(`sed -i '/^\[host.node1\]/a ` + line + `' fleet.toml && omen apply --yes`)
+	s.runAndMatch("0", "omen host node1", `^boot +REFUSED`, `kernel command line: added "systemd.debug_shell"$`)
+	s.mustRun(`sed -i '/^\[host.node1\]/a boot_options = ["systemd.debug_shell"]' fleet.toml && omen apply --yes`)
 	s.guest.mustRun("omen-agent report")
 }

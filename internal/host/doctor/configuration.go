@@ -4,6 +4,7 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"os"
 
 	"funlab.casa/omen/internal/shared/config"
@@ -51,7 +52,8 @@ func checkConfiguration(_ context.Context, env *checkEnv) []Result {
 func checkConfigurationFiles(_ context.Context, env *checkEnv) []Result {
 	results := collectResults(env.fileErrs, env.errorResult)
 	// Without the record, the host's report cannot show settings that were edited or left behind.
-	if _, err := config.ReadApplied(env.ConfigPath); err != nil {
+	// Only root can read the record, and another check reports that the user is not root.
+	if _, err := config.ReadApplied(env.ConfigPath); err != nil && !errors.Is(err, os.ErrPermission) {
 		results = append(results, env.errorResult(err)...)
 	}
 	return resultsOr(results, okResult("", "all files that agent.toml refers to are valid"))

@@ -170,6 +170,10 @@ func (c *change) mergeSettings(d *tomledit.Document, want request, has facts, ma
 	c.settings = settings.Compare(c.settings.Record, want.Settings, current, settings.Options{Prune: mayPrune, Force: want.Force})
 	var conflicts []string
 	for _, k := range c.settings.Conflicts {
+		if k.IsCommand() { // it may contain a password
+			conflicts = append(conflicts, k.String()+" differs between the host and the file")
+			continue
+		}
 		conflicts = append(conflicts, fmt.Sprintf("%s is %s on the host, but %s in the file", k, current[k], want.Settings[k]))
 	}
 	if len(conflicts) > 0 {

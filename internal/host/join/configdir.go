@@ -201,7 +201,7 @@ func (d *configDir) removeJoinDir() error {
 }
 
 // writeFiles writes each file to the join directory atomically and durably. The draft of agent.toml
-// and the record of its settings get the given mode, and all other files get 0644.
+// gets the given mode, the record of its settings is private, and all other files get 0644.
 //
 // The order matters for crash safety. The names are sorted, so the draft is written first, and
 // readStage does not report stageJoining while the draft exists.
@@ -209,8 +209,11 @@ func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			f := safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(files[name])}
-			if name == draftName || name == config.AppliedName {
+			switch name {
+			case draftName:
 				f.Mode = mode
+			case config.AppliedName:
+				f.Mode = config.AppliedMode
 			}
 			if err := joinDir.Replace(f); err != nil {
 				return err

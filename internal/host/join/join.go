@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/observed"
 )
@@ -89,6 +90,9 @@ var (
 // certificates is rolled back. If the process is killed or the power fails, the next Run finishes
 // the join.
 func (j *Join) Run(ctx context.Context) (*Result, error) {
+	if err := config.RestrictApplied(j.ConfigPath); err != nil {
+		j.Log.Warn("cannot hide the applied settings from other users", "error", err)
+	}
 	result, err := j.runOnce(ctx)
 	for errors.Is(err, errRolledBack) {
 		result, err = j.runOnce(ctx)

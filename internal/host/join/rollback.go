@@ -96,14 +96,14 @@ func controlUnit(ctx context.Context, name string, action func(service.Controlle
 // running the same join command again resumes the update. revert stops at the first failure, so the
 // backup of agent.toml is never removed before it has been restored.
 func (h *hostState) revert(s *snapshot) error {
-	if err := h.dir.writeChangedFiles(map[string]string{documentName: string(h.document)}, 0); err != nil {
+	if err := h.dir.writeChangedFiles(map[string]string{documentName: string(h.document)}); err != nil {
 		return err
 	}
 	_ = h.saveRecord(s.interimRecord) // matters only for a crash, so a full disk must not stop the rollback
 	if err := h.dir.inJoinDir(h.dir.restore); err != nil {
 		return err
 	}
-	if err := h.dir.writeChangedFiles(s.caFiles, 0); err != nil {
+	if err := h.dir.writeChangedFiles(s.caFiles); err != nil {
 		return err
 	}
 	if err := h.saveRecord(s.record); err != nil {
@@ -116,13 +116,13 @@ func (h *hostState) revert(s *snapshot) error {
 
 // writeChangedFiles writes only the files whose content differs from the content on disk. Skipping
 // the others allows a rollback even if the disk is full.
-func (d *configDir) writeChangedFiles(files map[string]string, mode uint32) error {
+func (d *configDir) writeChangedFiles(files map[string]string) error {
 	changed := maps.Clone(files)
 	maps.DeleteFunc(changed, func(name, content string) bool {
 		current, err := safefs.ReadFile(d.joinDirPath()+"/"+name, int64(len(content)))
 		return err == nil && string(current) == content
 	})
-	return d.writeFiles(changed, mode)
+	return d.writeFiles(changed, 0)
 }
 
 // rollBackFirstJoin undoes a first join, and returns omen-agent.service to its initial state. If

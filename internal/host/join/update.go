@@ -236,5 +236,5 @@ func (h *hostState) saveRecord(r settings.Record) error {
 	if len(r) == 0 {
 		return h.dir.inJoinDir(func(joinDir *safefs.Dir) error { return joinDir.Remove(config.AppliedName) })
 	}
-	return h.dir.writeChangedFiles(map[string]string{config.AppliedName: r.String()}, h.config.mode)
+	return h.dir.writeChangedFiles(map[string]string{config.AppliedName: r.String()})
 }

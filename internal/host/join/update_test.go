@@ -4,6 +4,7 @@ package join
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/host/secrets"
@@ -111,6 +112,24 @@ func testRecordFollowsConfig(t *testing.T, sim *tpmsim.TPM) {
 	wantError(t, err, "were undone")
 	wantContent(t, f.ConfigPath, text)
 	wantContent(t, f.joinFile(config.AppliedName), record)
+
+	wantPrivateRecord := func() {
+		t.Helper()
+		if mode := must.Get(os.Stat(f.joinFile(config.AppliedName)))(t).Mode(); mode != 0o600 {
+			t.Errorf("the record has mode %s", mode)
+		}
+	}
+	wantPrivateRecord()
+	must.OK(t, os.Chmod(f.joinFile(config.AppliedName), 0o644)) // as an earlier release has left it
+	writeFile(t, f.ConfigPath, strings.Replace(text, "/bin/page", "/bin/hunter2", 1))
+	f.Settings = must.Get(settings.Parse("alarm.command = ['/bin/true']"))(t)
+	_, err = f.Run(t.Context())
+	wantError(t, err, "alarm.command differs")
+	if strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("the conflict shows the command: %v", err)
+	}
+	wantPrivateRecord()
+	writeFile(t, f.ConfigPath, text)
 
 	f.Settings = settings.Set{}
 	f.mustJoin()

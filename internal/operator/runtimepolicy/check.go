@@ -56,6 +56,12 @@ func Check(ctx context.Context, name, uuid string) (Report, error) {
 	return policy.compare(name, log)
 }
 
+// These limits keep a host's log from exhausting the memory of the tenant's host.
+const (
+	maxMissing   = 10_000
+	maxNameBytes = 4096 // PATH_MAX
+)
+
 // logEntry captures the template, hash algorithm, digest, name, and signature or data of an entry.
 var logEntry = regexp.MustCompile(`^ ?\d+ [0-9a-f]+ (ima|ima-ng|ima-sig|ima-buf) (?:([\w-]+):)?([0-9a-f]+) ([^ ]+)(?: ([0-9a-f]*))?$`)
 
@@ -70,10 +76,15 @@ func (r rules) compare(name string, log keylimetenant.Log) (Report, error) {
 		if line == "" {
 			continue
 		}
+		if len(result.Missing) == maxMissing {
+			result.Partial = true
+			result.Warnings = append(result.Warnings, fmt.Sprintf("only part of the log was compared: omen stops after %d missing entries", maxMissing))
+			break
+		}
 		result.Entries++
 		// A malformed line is not shown, because it may contain a digest.
 		missing := Missing{Name: fmt.Sprintf("entry %d", result.Entries), Reason: "malformed"}
-		if f := logEntry.FindStringSubmatch(line); f != nil {
+		if f := logEntry.FindStringSubmatch(line); f != nil && len(f[4]) <= maxNameBytes {
 			missing = Missing{Name: f[4], Reason: m.rejection(f[1], f[2], entry{digest: f[3], path: f[4]}, f[5])}
 		}
 		if missing.Reason != "" && !seen[missing] {

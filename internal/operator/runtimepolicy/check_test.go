@@ -70,3 +70,12 @@ func FuzzCompare(f *testing.F) {
 		}
 	})
 }
+
+func TestCompareLimitsMissingEntries(t *testing.T) {
+	for lines, wantPartial := range map[int]bool{maxMissing: false, maxMissing + 1: true} {
+		report, err := rules{}.compare("base", keylimetenant.Log{Text: strings.Repeat("x\n", lines)})
+		if err != nil || len(report.Missing) != maxMissing || report.Partial != wantPartial {
+			t.Errorf("%d lines: %d rows, partial: %t, error: %v", lines, len(report.Missing), report.Partial, err)
+		}
+	}
+}

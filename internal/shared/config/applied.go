@@ -3,8 +3,10 @@
 package config
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/settings"
@@ -14,6 +16,9 @@ import (
 
 // AppliedName is the file in the join directory that holds the host's [settings.Record].
 const AppliedName = "settings.json"
+
+// AppliedMode is the mode of that file. The commands in it may contain passwords.
+const AppliedMode = 0o600
 
 func appliedPath(configPath string) string {
 	return filepath.Join(filepath.Dir(configPath), joindoc.DirName, AppliedName)
@@ -52,15 +57,28 @@ func (c *Config) FleetSettings() (applied settings.Record, current settings.Set,
 }
 
 // MigrateMarks creates the record on a host that has only the marks of an earlier release. From then on,
-// the comments in agent.toml may be lost. The next join that changes the host removes the marks.
+// the comments in agent.toml may be lost. The next join that changes the host removes the marks. If the
+// record exists, MigrateMarks only calls [RestrictApplied].
 func (c *Config) MigrateMarks() error {
+	if !isAbsent(appliedPath(c.path)) {
+		return RestrictApplied(c.path)
+	}
 	applied, _, err := c.FleetSettings()
-	if err != nil || len(applied) == 0 || !isAbsent(appliedPath(c.path)) {
+	if err != nil || len(applied) == 0 {
 		return err
 	}
-	info, err := os.Stat(c.path)
-	if err != nil {
+	return safefs.WriteFile(appliedPath(c.path), []byte(applied.String()), AppliedMode)
+}
+
+// RestrictApplied corrects the mode of a record from an earlier release, which copied that of agent.toml.
+func RestrictApplied(configPath string) error {
+	path := appliedPath(configPath)
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().Perm()&^AppliedMode == 0 {
+		return safefs.IgnoreNotExist(err)
+	}
+	if err := os.Chmod(path, AppliedMode); !errors.Is(err, syscall.EROFS) {
 		return err
 	}
-	return safefs.WriteFile(appliedPath(c.path), []byte(applied.String()), uint32(info.Mode().Perm()))
+	return nil // the next join runs with a writable directory
 }

@@ -94,7 +94,7 @@ func wrapLine(line string, width int) string {
 			current += p.text
 			continue
 		}
-		current = strings.Repeat(" ", indentFor(visibleWidth(p.text), indent, width)) + p.text
+		current = strings.Repeat(" ", indentFor(p.text, indent, width)) + p.text
 	}
 	return out.String() + current
 }
@@ -111,12 +111,16 @@ func widthNeeded(phrases []phrase) (width int) {
 	return width
 }
 
-// indentFor returns the preferred indent for a phrase of the given length, or less if it then fits.
-func indentFor(length, preferred, width int) int {
-	for _, indent := range []int{preferred, smallIndent, 0} {
-		if indent+length <= width {
-			return indent
-		}
+// indentFor returns the preferred indent for a phrase, or less if it does not fit there. Only a fingerprint
+// may lose all of its indent, because other text from a host could then pose as a line of our own.
+func indentFor(text string, preferred, width int) int {
+	room := width - visibleWidth(text)
+	isFingerprint := strings.Trim(text, "0123456789abcdef ") == ""
+	switch {
+	case room >= preferred:
+		return preferred
+	case isFingerprint && room >= 0 && room < smallIndent:
+		return 0
 	}
 	return smallIndent
 }

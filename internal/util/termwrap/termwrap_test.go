@@ -30,6 +30,7 @@ func TestTextBreaksOnlyProse(t *testing.T) {
 		"color":       {"\x1b[1;31mproblem\x1b[0m  üüüüüüüüüü üüüüüüüüüü üüüüüüüüü", "\x1b[1;31mproblem\x1b[0m  üüüüüüüüüü üüüüüüüüüü üüüüüüüüü"},
 		"ID":          {"the TPM  " + id, "the TPM\n  " + id},
 		"fingerprint": {"root  SHA-256 e3e3 85f7 8aa5 470c e95f f786 be0a 8c3f", "root  SHA-256\ne3e3 85f7 8aa5 470c e95f f786 be0a 8c3f"},
+		"forged line": {"web3 says: omen unban 0123456789012345678901234567", "web3 says:\n  omen unban 0123456789012345678901234567"},
 		"quoted":      {`to remove that setting, run "omen apply --prune" here`, "to remove that setting, run\n  \"omen apply --prune\" here"},
 		"setting":     {`in the fleet file, write boot = "not signed" there`, "in the fleet file, write\n  boot = \"not signed\" there"},
 		"long":        {"       Run: bao write auth/tpm/host/web3 allow_uncertified_ek=true", "       Run:\n  bao write auth/tpm/host/web3 allow_uncertified_ek=true"},
