@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
@@ -36,28 +38,48 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	if err := bao.Err(); err != nil { // fail before prompting for the code
 		return err
 	}
+	file, err := c.checkHost(s)
+	if err != nil {
+		return err
+	}
 	code, err := s.promptForCode(c.Host)
 	if err != nil {
 		return err
 	}
-	bao.Fail(c.applyFleetEntry(s, bao))
+	if file != nil {
+		bao.Fail(c.applyFleetEntry(s, bao, file))
+	}
 	plan, approval := admin.Approve(bao, c.Host, code)
 	bao.Fail(plan.Execute())
 	return showResultOrError(s, bao, approval, printApproval)
 }
 
+// checkHost checks the name of the new host. It returns the fleet file, or nil if the operator uses none.
+func (c *approveCommand) checkHost(s *session) (*fleet.Fleet, error) {
+	file, err := s.readFleet(c.File)
+	usesNoFile := errors.Is(err, fs.ErrNotExist) && c.File == defaultFleetFile
+	switch {
+	case err != nil && !usesNoFile:
+		return nil, err
+	case file.Find(c.Host) != nil:
+		return file, nil
+	case isDisplayedCode(c.Host):
+		return nil, errhint.Errorf(`run "omen approve HOST" with the name of the new host, and enter the code when it asks`, "%s is an approval code, not a host name", c.Host)
+	case usesNoFile:
+		return nil, attest.CheckHostName(c.Host)
+	}
+	return nil, errhint.Errorf("add the host and its certificate names to the file, then run this command again", "%s is not in %s", c.Host, c.File)
+}
+
+// isDisplayedCode reports whether text is an approval code with its dashes. Plain hex digits may be a name.
+func isDisplayedCode(text string) bool {
+	code, err := attest.ParseCode(text)
+	return err == nil && strings.EqualFold(code.String(), text)
+}
+
 // applyFleetEntry applies the host's entry in the fleet file. This creates the host's PKI roles
 // before the host requests certificates.
-func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client) error {
-	file, err := s.readFleet(c.File)
-	switch {
-	case errors.Is(err, fs.ErrNotExist) && c.File == defaultFleetFile:
-		return nil
-	case err != nil:
-		return err
-	case file.Find(c.Host) == nil:
-		return errhint.Errorf("add the host and its certificate names to the file, then run this command again", "%s is not in %s", c.Host, c.File)
-	}
+func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client, file *fleet.Fleet) error {
 	onResult := func(r *rollout.Result) { printFailures(s.stderr, r) }
 	plan, _ := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult, Immediate: true})
 	return plan.Execute()

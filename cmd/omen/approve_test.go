@@ -95,7 +95,10 @@ func TestApproveAndDenyPendingHosts(t *testing.T) {
 	impostor.checkRejected(attest.RuleHostDisabled)
 
 	runOmenExpect(t, exitUsage, "who knows\n", "approve", "web5")
-	runOmenExpect(t, exitOther, web5.id.Code().String()+"\n", "approve", "../config")
+	runOmenExpect(t, exitOther, "", "approve", "../config")
+	if _, stderr := runOmenExpect(t, exitOther, "", "approve", web5.id.Code().String()); !strings.Contains(stderr, "not a host name") {
+		t.Errorf("a code as the name: %s", stderr)
+	}
 	stdout, _ = runOmenExpect(t, 0, web5.id.Code().String()+"\n", "approve", "web5")
 	if !strings.Contains(stdout, "Approved web5.") {
 		t.Errorf("approved: %s", stdout)

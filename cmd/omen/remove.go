@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -37,11 +38,26 @@ out --revoke.`
 func (c *removeCommand) Run(s *session, bao *openbao.Client) error {
 	names := snapshot.ExpandPatterns(bao, c.Names)
 	removal := admin.Remove(bao, names...)
+	defer remindOfFleetFile(s, removal, names)
 	if c.Revoke {
 		return c.revokeAndRemove(s, removal, names)
 	}
 	removal.Notef("the certificates stay valid until they expire. Only --revoke revokes them, and not after the removal")
 	return s.runPlan(removal, c.Yes)
+}
+
+// remindOfFleetFile prints the next step, if the removal has succeeded. Without a valid fleet.toml in this
+// directory, it assumes that a file elsewhere lists the hosts.
+func remindOfFleetFile(s *session, removal *plan.Plan, names []string) {
+	if removal.Done == 0 || removal.Done < len(removal.Steps) {
+		return
+	}
+	if file, err := s.readFleet(defaultFleetFile); err == nil {
+		names = lists.Filter(names, func(name string) bool { return file.Find(name) != nil })
+	}
+	if len(names) > 0 {
+		termsafe.Fprintf(s.stderr, "Next, delete %s from fleet.toml.\n", abbreviateList(names))
+	}
 }
 
 func (c *removeCommand) revokeAndRemove(s *session, removal *plan.Plan, names []string) error {

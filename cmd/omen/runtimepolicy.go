@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/termwrap"
 )
 
 type runtimePolicyCommand struct {
@@ -35,6 +36,7 @@ type createPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
 	Sources           []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format (- for standard input), or a directory with the root file system of an image."`
 	Replace           bool     `help:"Discard an existing policy with this name. Hosts that still run versions which the sources lack will fail attestation."`
+	Yes               bool     `short:"y" help:"With --replace in a terminal, do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen runtime-policy create --help".
@@ -48,18 +50,25 @@ sources, so never take them from an attested host.`
 
 // Run creates the policy.
 func (c *createPolicyCommand) Run(s *session) error {
-	create := runtimepolicy.Create
-	if c.Replace {
-		create = runtimepolicy.Replace
-	}
-	result, err := create(s.ctx, c.Name, c.inputs(c.Sources))
+	result, err := c.create(s)
 	if err != nil {
 		return err
 	}
-	printEach(s.stderr, "warning: %s\n", result.Warnings)
 	return showResult(s, result, func(w io.Writer, r runtimepolicy.Result) {
 		termsafe.Fprintf(w, "Created runtime policy %q with %s.\n", r.Policy, termsafe.Count(r.Total, "digest"))
 		printAddedRules(w, r)
+	})
+}
+
+func (c *createPolicyCommand) create(s *session) (runtimepolicy.Result, error) {
+	if !c.Replace {
+		return runtimepolicy.Create(s.ctx, c.Name, c.inputs(c.Sources))
+	}
+	return runtimepolicy.Replace(s.ctx, c.Name, c.inputs(c.Sources), func(warnings []string) error {
+		printEach(s.stderr, "warning: %s\n", warnings)
+		// Scripts need no --yes, because released versions did not ask.
+		isScript := !s.isInteractive() || termwrap.Width(s.stderr) == 0 || s.cli.Output == "json"
+		return s.confirm(c.Yes || isScript, "Replace the policy?")
 	})
 }
 

@@ -57,7 +57,7 @@ func TestRemoveRevokesOnlyOnRequest(t *testing.T) {
 	runOmen(t, "", "remove", "web", "--revoke").expect(2, "revoke the certificates of web", "hint: .*--yes")
 	runOmen(t, "", "hosts", "web").expect(0, "active")
 	runOmen(t, "", "remove", "web", "--revoke", "-y").expect(0, "(?m)^revoked: .*"+serials["web"], "(?m)^done$")
-	runOmen(t, "", "remove", "db", "-y").expect(0, "note: the certificates stay valid")
+	runOmen(t, "", "remove", "db", "-y").expect(0, "note: the certificates stay valid", "delete db from fleet.toml")
 
 	f.Patch(fleettest.PKIPath+"/roles/mail.nginx", map[string]any{"no_store": true})
 	runOmen(t, "", "remove", "mail", "--revoke", "-y").expect(1, "not revoked: nginx", "nothing was removed")

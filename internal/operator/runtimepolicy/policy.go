@@ -41,9 +41,13 @@ func Create(ctx context.Context, name string, in Inputs) (Result, error) {
 	return runChange(ctx, name, in, (*change).create)
 }
 
-// Replace is like [Create], but discards an existing policy with that name.
-func Replace(ctx context.Context, name string, in Inputs) (Result, error) {
-	return runChange(ctx, name, in, (*change).replace)
+// Replace is like [Create], but discards an existing policy with that name. If that drops any rule, it
+// first passes the warnings to confirm, whose error cancels the change.
+func Replace(ctx context.Context, name string, in Inputs, confirm func(warnings []string) error) (Result, error) {
+	return runChange(ctx, name, in, func(c *change, ctx context.Context) (Result, error) {
+		c.confirm = confirm
+		return c.replace(ctx)
+	})
 }
 
 // Add merges the inputs into a policy in the verifier. The policy keeps its name and its earlier
@@ -63,7 +67,8 @@ type change struct {
 	tenant   policyStore
 	name     string
 	keyFiles []string
-	wanted   rules // from the inputs
+	wanted   rules                         // from the inputs
+	confirm  func(warnings []string) error // see [Replace]
 
 	existing []byte // JSON of the policy that is overwritten, or nil
 	before   rules  // parsed from existing
@@ -115,7 +120,13 @@ func (c *change) create(ctx context.Context) (Result, error) {
 		return Result{}, errors.New("the sources contain no programs")
 	}
 	c.wanted.excludes = slices.Concat([]string{bootAggregate}, c.wanted.files.neededExcludes(), c.wanted.excludes)
-	return c.result(c.wanted), c.store(ctx, nil, c.wanted)
+	result := c.result(c.wanted)
+	if len(result.Warnings) > 0 {
+		if err := c.confirm(result.Warnings); err != nil {
+			return Result{}, err
+		}
+	}
+	return result, c.store(ctx, nil, c.wanted)
 }
 
 func (c *change) replace(ctx context.Context) (Result, error) {

@@ -4,6 +4,7 @@ package runtimepolicy
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -121,5 +122,16 @@ func TestChecksumListIsParsedStrictly(t *testing.T) {
 	for line, want := range map[string]string{digest + "  hook": "not an absolute path", digest[:40] + "  /hook": "line 2 is not", digest + "  /a\rb": "cannot hold"} {
 		writeFile(t, file, digest+" */good\r\n"+line, 0o644)
 		wantError(t, file, want)
+	}
+}
+
+func TestDeclinedReplacementStoresNothing(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	const existing = `{"digests": {"/old": ["00"]}}`
+	declined := errors.New("declined")
+	verifier := fakeVerifier{"base": existing}
+	c := &change{tenant: verifier, name: "base", wanted: rules{files: allowlist{{path: "/new"}: true}}, confirm: func([]string) error { return declined }}
+	if _, err := c.replace(t.Context()); !errors.Is(err, declined) || verifier["base"] != existing {
+		t.Errorf("got %v, and the verifier has %s", err, verifier["base"])
 	}
 }
