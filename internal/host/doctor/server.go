@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/baoversion"
 	"funlab.casa/omen/internal/util/dial"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -152,16 +153,15 @@ func checkSeal(ctx context.Context, env *checkEnv) []Result {
 
 func checkVersion(ctx context.Context, env *checkEnv) []Result {
 	return env.checkEachNode(ctx, func(h bao.Health) []Result {
-		var major, minor, patch int
-		if _, err := fmt.Sscanf(strings.TrimPrefix(h.Version, "v"), "%d.%d.%d", &major, &minor, &patch); err != nil {
-			return warningResult(h.Node.Address, "", "cannot parse OpenBao's version (%q)", h.Version)
+		isTooOld, err := baoversion.IsOlder(h.Version, baoversion.Minimum)
+		if err != nil {
+			return warningResult(h.Node.Address, "", "%v", err)
 		}
-		// Version 1.x must be HashiCorp Vault, because OpenBao's first release was 2.0.
-		if major == 1 {
+		if baoversion.IsVault(h.Version) {
 			return warningResult(h.Node.Address, "migrate to OpenBao, or accept that a host can get a certificate for any IP address", "HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", h.Version)
 		}
-		if slices.Compare([]int{major, minor, patch}, []int{2, 6, 2}) < 0 {
-			return warningResult(h.Node.Address, "", "OpenBao %s is older than 2.6.2", h.Version)
+		if isTooOld {
+			return warningResult(h.Node.Address, "", "OpenBao %s is older than %s, so a host can get a certificate for any IP address", h.Version, baoversion.Minimum)
 		}
 		return okResult(h.Node.Address, "OpenBao %s", h.Version)
 	})
