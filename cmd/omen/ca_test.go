@@ -5,6 +5,9 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/testutil/baostub"
 )
 
 func TestDomainFlagRejectsInvalidNames(t *testing.T) {
@@ -26,4 +29,10 @@ func TestInitSuggestsAutoUnseal(t *testing.T) {
 			t.Errorf("with the seal %s it says\n%s", seal, &out)
 		}
 	}
+}
+
+func TestRotationNamesRestrictionAsCause(t *testing.T) {
+	var out strings.Builder
+	printPendingHosts(&out, &setup.Rotation{Hosts: 1, LaggingHosts: []setup.LaggingHost{{Host: "web", State: "active", Restricted: true}}})
+	baostub.CheckText(t, out.String(), "it is restricted", "omen-agent renew")
 }

@@ -21,7 +21,7 @@ type caReplaceCommand struct {
 // Help returns the long description for "omen ca replace --help".
 func (*caReplaceCommand) Help() string {
 	return `Each run performs the next of three steps, and exits with code 10 until the rotation is finished. If a run
-is interrupted, run it again. A run after exit code 0 starts another rotation.
+is interrupted, run it again. If no rotation is under way, it asks whether to start one.
 
 The first run creates new CAs, including one for Keylime's clients, and signs them with the old roots. Hosts
 pick them up within an hour. Once all hosts trust them, the second run starts issuing from the new CAs. Once
@@ -50,7 +50,11 @@ func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 	rotation := setup.ReplaceCA(bao, options)
 	progress := caReplaceOutput{Steps: append([]*plan.Step{}, rotation.Steps...), Next: rotation}
 	if len(rotation.Steps) > 0 {
-		if err := s.executePlan(rotation.Plan, c.Yes, "Continue?"); err != nil {
+		question := "Continue?"
+		if rotation.IsNew {
+			question = "No rotation is under way. Start one, with a new root for all clients?"
+		}
+		if err := s.executePlan(rotation.Plan, c.Yes, question); err != nil {
 			return err
 		}
 		progress.Finished = rotation.Stage == setup.StageDelete
@@ -68,9 +72,15 @@ func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	switch rotation := progress.Next; {
 	case progress.Finished:
-		termsafe.Fprintf(w, "The CAs are replaced. Hosts will remove the old roots within an hour.\n")
+		termsafe.Fprintf(w, "The CAs are replaced. The rotation is finished, and hosts will remove the old roots within an hour.\n")
 	case len(rotation.LaggingHosts) > 0:
 		printPendingHosts(w, rotation)
+	case len(rotation.PinnedRoles) > 0:
+		termsafe.Fprintf(w, "The new CAs are issuing, except for the roles whose issuer_ref names an old CA. When their clients are ready for the new CA, run:\n")
+		for _, role := range rotation.PinnedRoles {
+			termsafe.Fprintf(w, "  %s\n", setup.UnpinCommand(role))
+		}
+		termsafe.Fprintf(w, "Then run \"omen ca replace\" again.\n")
 	case rotation.OldCertificates > 0:
 		termsafe.Fprintf(w, "The new CAs are issuing. Certificates from the old CAs that are still valid: %d. Run \"omen ca replace\" again after %s.\n", rotation.OldCertificates, termsafe.Time(rotation.LastOldCertificate.NotAfter.Add(time.Minute)))
 		termsafe.Fprintf(w, "The last one to expire is for %s. To finish sooner, make sure that it is no longer in use, and revoke it: %s\n", abbreviateList(rotation.LastOldCertificate.Names), rotation.LastOldCertificate.Revoke().String())
@@ -99,6 +109,8 @@ func printPendingHosts(w io.Writer, rotation *setup.Rotation) {
 		switch {
 		case m.State != openbao.StateActive:
 			reason = "it is " + m.State
+		case m.Restricted:
+			reason = "it is restricted by require_attestation, and cannot renew. For the cause, run: " + termsafe.Command("omen", "host", m.Host)
 		case m.ReportsNoRoots:
 			reason = "its omen-agent reports no roots. Upgrade omen-agent or, if the host runs Keylime's push agent, set push_agent = true in fleet.toml"
 		}

@@ -12,7 +12,9 @@ import (
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/pluginbinary"
 	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -61,12 +63,14 @@ func (c *initCommand) Run(s *session) error {
 	plan, server := setup.Init(bao, setup.InitOptions{
 		AuthPath: c.AuthPath, Addresses: c.Address, PluginPath: c.Plugin, PluginInstalled: c.Installed, VirtualRoots: string(c.Virtual),
 		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || hasKeylime,
-		ListenerCAs: string(c.Listener),
+		ListenerCAs: string(c.Listener), PackageDir: pluginbinary.PackageDir,
 	})
 	if err := plan.Err(); err != nil {
 		return err
 	}
-	printEach(s.stderr, "note: %s\n", plan.Notes)
+	if c.Commands || len(plan.Steps) == 0 {
+		printEach(s.stderr, "note: %s\n", plan.Notes)
+	}
 	if c.Commands {
 		return s.printCommands(plan)
 	}
@@ -79,21 +83,25 @@ func (c *initCommand) Run(s *session) error {
 	stepsDone := plan.Done
 	if followUpPlan := plan.FollowUp; followUpPlan != nil {
 		termsafe.Fprintf(s.stderr, "The plugin is repaired. The rest of the setup needs changes too.\n")
-		printEach(s.stderr, "note: %s\n", followUpPlan.Notes)
 		if err := c.confirmAndExecute(s, followUpPlan); err != nil {
 			return err
 		}
 		stepsDone += followUpPlan.Done
 	}
 	f := bao.Fleet()
-	remote := !slices.ContainsFunc(server.Nodes, (*openbao.Node).IsLocal)
-	return showResultOrError(s, bao, initOutput{server.Version, f.Addresses, f.PKI.Path, f.Digest, stepsDone, server.Seal, remote}, printInitResult)
+	output := initOutput{Version: server.Version, Addresses: f.Addresses, PKI: f.PKI.Path, JoinDocument: f.Digest, Steps: stepsDone, Seal: server.Seal}
+	output.remote = !slices.ContainsFunc(server.Nodes, (*openbao.Node).IsLocal)
+	if len(bao.Child().Hosts()) == 0 { // a failed read only adds the sample
+		output.sample = sampleFleetFile(f.Document)
+	}
+	return showResultOrError(s, bao, output, printInitResult)
 }
 
-// confirmAndExecute prints the steps of a plan, and executes them if the operator confirms.
+// confirmAndExecute prints the steps and notes of a plan, and executes it if the operator confirms.
 func (c *initCommand) confirmAndExecute(s *session, plan *plan.Plan) error {
 	termsafe.Fprintf(s.stderr, "Planned changes:\n")
 	printEach(s.stderr, "  %s\n", stepDescriptions(plan))
+	printEach(s.stderr, "note: %s\n", plan.Notes)
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
@@ -112,13 +120,35 @@ type initOutput struct {
 	Steps        int      `json:"steps_done"`
 	Seal         string   `json:"seal"`
 
-	remote bool // this machine is not a node, so it cannot tell whether auto-unseal is set up
+	remote bool     // this machine is not a node, so it cannot tell whether auto-unseal is set up
+	sample []string // lines of a first fleet file; empty if the fleet has hosts
 }
 
 func printInitResult(w io.Writer, output initOutput) {
 	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(output.Addresses, ", "), output.PKI)
-	termsafe.Fprintf(w, "Next, list your hosts in fleet.toml and run \"omen plan\". For a host without SSH access, run \"omen join-command nginx\".\n")
 	if hasAutoUnseal, _ := (autounseal.Machine{}).IsSetUp(); output.Seal == autounseal.Shamir && !hasAutoUnseal && !output.remote {
-		termsafe.Fprintf(w, "OpenBao stays sealed after a restart until you enter its key shares, and certificates can start to expire after about 8 hours. To unseal it automatically, run: omen auto-unseal\n")
+		termsafe.Fprintf(w, "After a restart, no host can renew until you unseal OpenBao. To unseal it automatically, run: omen auto-unseal\n")
 	}
+	if len(output.sample) > 0 {
+		termsafe.Fprintf(w, "Next, list your hosts in fleet.toml, and run \"omen plan\". For example:\n\n")
+		printEach(w, "%s\n", output.sample)
+	}
+}
+
+// sampleFleetFile returns the lines of a fleet file for one host, with a name that the fleet's root permits.
+func sampleFleetFile(document joindoc.Document) []string {
+	if len(document.Addresses) == 0 {
+		return nil
+	}
+	domain := "example.test"
+	for _, root := range document.PKI.Roots() {
+		if len(root.PermittedDNSDomains) > 0 {
+			domain = strings.TrimPrefix(root.PermittedDNSDomains[0], ".")
+		}
+	}
+	lines := []string{fmt.Sprintf("server = %q", document.Addresses[0])}
+	if document.Namespace != "" {
+		lines = append(lines, fmt.Sprintf("namespace = %q", document.Namespace))
+	}
+	return append(lines, "", "[host.web3]", fmt.Sprintf("nginx = [%q]", "web3."+domain))
 }

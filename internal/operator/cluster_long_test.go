@@ -86,7 +86,7 @@ func TestInitAndAuditThroughStandbyWithoutPlugin(t *testing.T) {
 	if _, err := planInit(f.client, loopbackOptions(f.Cluster)); !openbao.IsResponseError(err) {
 		t.Errorf("the error does not wrap OpenBao's response, which determines the exit code: %v", err)
 	}
-	checkContains(t, f.pluginFindings(), "reinstall the package openbao-plugin-auth-tpm "+baseVersion+" on "+standby.Address+"\n")
+	checkContains(t, f.pluginFindings(), "reinstall the package openbao-plugin-auth-tpm "+baseVersion+" on "+standby.Address+", and copy ")
 
 	installPlugin(t, standby, baseVersion)
 	f.checkInitSucceeds()

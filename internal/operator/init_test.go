@@ -86,6 +86,11 @@ func TestInitRejectsUnsupportedServers(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"version": "2.6.1"`:                      "omen needs 2.6.2 or newer",
 		`"version": "2.6.2"`:                      "does not list its nodes",
+		`"version": "2.6.2-1.el9"`:                "does not list its nodes",
+		`"version": "2.7.2-1.el10_2"`:             "does not list its nodes",
+		`"version": "v2.10.0+hsm"`:                "does not list its nodes",
+		`"version": "2.5.1-1.el10_3"`:             "omen needs 2.6.2 or newer",
+		`"version": "main"`:                       "cannot parse OpenBao's version",
 		`"version": "1.14.0"`:                     "is HashiCorp Vault 1.14.0",
 		`"version": "2.7.0", "enterprise": false`: "is HashiCorp Vault 2.7.0",
 	} {

@@ -129,7 +129,7 @@ func testSharedCAHint(tester *hintTester) {
 	tester.mustShell("bao secrets disable " + testnet.ClientCAMount)
 	p := tester.expectDoctorProblem("pki-client-auth", "hint: ")
 	initCmd := p.suggestedCommand("omen init") + " --yes"
-	tester.mustShell(initCmd+" "+tester.expectProblem(initCmd, "was not created by omen").suggestedCommand("--pki"), "Keylime")
+	tester.mustShell(initCmd+" "+tester.expectProblem(initCmd, "was not created by omen").suggestedCommand("--pki pki_int"), "Keylime")
 	root := tester.mustShell("bao read -field=certificate " + testnet.ClientCAMount + "/cert/ca")
 	must.OK(tester.t, tester.WriteFile(testnet.ClientCAAnchorFile, []byte(root), 0o644))
 	p.checkResolved()

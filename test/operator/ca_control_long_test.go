@@ -71,8 +71,8 @@ func TestRotationResumesFromV02(t *testing.T) {
 }
 
 // initWithDefaultCA creates a root and an intermediate with OpenBao's default settings, runs "omen
-// init" for them, and returns its result.
-func initWithDefaultCA(t *testing.T, rootMount string) *result {
+// init" for them, and returns its result. The fleet's host has not reported its version.
+func initWithDefaultCA(t *testing.T, rootMount string) (*fleettest.Fleet, *result) {
 	t.Helper()
 	f := server.NewFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
@@ -84,26 +84,29 @@ func initWithDefaultCA(t *testing.T, rootMount string) *result {
 	signed := f.Write(rootMount+"/root/sign-intermediate", map[string]any{"csr": csr, "common_name": "CA", "ttl": "43800h"})["certificate"]
 	issuerID := f.Write("pki_int/intermediate/set-signed", map[string]any{"certificate": signed})["imported_issuers"].([]any)[0]
 	f.Write("pki_int/config/issuers", map[string]any{"default": issuerID})
-	f.Enrol("web", "nginx", "web.example.test")
+	f.Enrol("web", "nginx", "web.example.test").Login()
 	runOmenLogged(t, "audit").expect(10, unlimitedWarning, "sign a new intermediate CA with max_path_length=0")
-	return runOmenLogged(t, "init --yes --pki pki_int --address "+os.Getenv("BAO_ADDR"))
+	return f, runOmenLogged(t, "init --yes --pki pki_int --address "+os.Getenv("BAO_ADDR"))
 }
 
 const unlimitedWarning = `the intermediate "CA" has no stricter path length limit than its root.* a token for pki_int can change the roots`
 
 func TestMissingPathLengthLimitWarning(t *testing.T) {
-	initResult := initWithDefaultCA(t, "pki_root")
-	initResult.expect(0, unlimitedWarning, "upgrade omen-agent on every host")
-	audit := runOmenLogged(t, "audit")
-	audit.expect(10, unlimitedWarning)
-	audit.runHint("omen ca replace").expect(10, unlimitedWarning, `create the intermediate CA "CA 2" in pki_int, under the new root`)
-	initResult.runHint("omen ca replace").expect(10, `start issuing certificates from "CA 2"`)
-	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
+	f, initResult := initWithDefaultCA(t, "pki_root")
+	initResult.expect(0, unlimitedWarning, "may run on web")
+	runOmenLogged(t, "audit").expect(10, unlimitedWarning)
+	runOmenLogged(t, "ca replace").expect(2, unlimitedWarning)
+
+	reportRoots(f, "web", nil, nil)
+	runOmenLogged(t, "init").expectAbsent("path length")
+	runOmenLogged(t, "ca replace").expectAbsent("path length")
 	runOmenLogged(t, "audit").expect(0, "no problems found")
 }
 
 func TestNewRootMovesOutOfIssuingMount(t *testing.T) {
-	initWithDefaultCA(t, fleettest.PKIPath).expect(0)
+	f, initResult := initWithDefaultCA(t, fleettest.PKIPath)
+	initResult.expect(0)
+	reportRoots(f, "web", nil, nil)
 	audit := runOmenLogged(t, "audit")
 	audit.expect(10, `the key of the root "Root" is in the issuing mount`)
 	_, audit.stdout, _ = strings.Cut(audit.stdout, "is in the issuing mount")

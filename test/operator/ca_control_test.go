@@ -102,9 +102,8 @@ func TestDomainCaveatsPrecedeConfirmation(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	command := "init --domain example.test --address " + os.Getenv("BAO_ADDR")
-	caveats := []string{"Mbed TLS cannot load", "Java and Erlang ignore"}
 	const unconfirmed = 2
-	runOmenLogged(t, command).expect(unconfirmed, caveats...)
+	runOmenLogged(t, command).expect(unconfirmed, "is permanent")
 	runOmenLogged(t, command+" --yes").expect(0)
-	runOmenLogged(t, "ca replace").expect(unconfirmed, append(caveats, "Erlang clients.* between the second and the third run")...)
+	runOmenLogged(t, "ca replace --domain a.example.test").expect(unconfirmed, "is permanent")
 }

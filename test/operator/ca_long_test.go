@@ -45,7 +45,7 @@ func TestNextRootCannotWidenNameConstraints(t *testing.T) {
 	runOmenLogged(t, "init --domain example.test").runHint("omen ca replace").expect(10, "valid for only example.test, localhost", "No hosts left to wait for")
 	finishRotation(t, 2)
 	runOmenLogged(t, "init --domain example.test").expect(0)
-	runOmenLogged(t, "ca replace -y --domain example.test --domain other.test").expect(1, "hosts refuse a new root that is also valid for other.test", "omen init --pki NAME")
+	runOmenLogged(t, "ca replace -y --domain example.test --domain other.test").expect(1, "hosts refuse a new root that is also valid for other.test", "omen init --pki pki_omen_int")
 	runOmenLogged(t, "ca replace -y --domain test").expect(1, "also valid for test")
 	runOmenLogged(t, "ca replace -y --domain a.example.test").expect(10, "valid for only a.example.test, localhost")
 	finishRotation(t, 2)

@@ -61,8 +61,6 @@ func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
 		t.Errorf("the intermediate is for %q", ca.PermittedDNSDomains)
 	}
 	runOmenLogged(t, "init --domain other.test --domain example.test").expect(0, "OpenBao is ready")
-	wider := runOmenLogged(t, "init --domain third.test")
-	wider.expect(1, `"Omen Root CA" already exists and is valid for only example.test, other.test, localhost`)
 
 	root, err := pemutil.ParseCertificates([]byte(runOmenLogged(t, "ca --pem").stdout))
 	must.OK(t, err)
@@ -72,11 +70,13 @@ func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
 	f.Enrol("db", "nginx", "db.example.test").Login()
 	reportRoots(f, "web", rootFingerprints(t), []string{sum})
 	runOmenLogged(t, "ca").expect(0, `Omen Root CA +expires 20\d\d-\d\d-\d\d \S+ UTC  limited to example.test, other.test, localhost; IP addresses are not limited\n +SHA-256 `+sum[:4]+" "+sum[4:8],
-		"Omen Intermediate CA .* issues certificates for hosts", "omen ca --pem", "  in the system trust store on web\n", "private key: pki_root\n", "Java and Erlang ignore", `unknown on db \(not reported\)\n`)
+		"Omen Intermediate CA .* issues certificates for hosts", "omen ca --pem", "  in the system trust store on web\n", "private key: pki_root\n", `unknown on db \(not reported\)\n`)
 	runOmenLogged(t, "ca --json").expect(0, "/v1/"+f.Namespace+`/pki_root/ca"`)
 	reportRoots(f, "db", []string{sum, foreign}, nil)
 	runOmenLogged(t, "ca").expect(10, `not in the system trust store on db\. To add it, set trust = true`, "db trusts an UNKNOWN root "+foreign)
 
-	wider.runHint("omen init", "NAME", "new").expect(0, `"Omen Root CA" in new_root, valid for only example.test, other.test, third.test, localhost`)
+	wider := runOmenLogged(t, "init --domain third.test")
+	wider.expect(1, `"Omen Root CA" already exists and is valid for only example.test, other.test, localhost`)
+	wider.runHint("omen init").expect(0, `"Omen Root CA" in pki_omen_root, valid for only example.test, third.test, localhost`)
 	runOmenLogged(t, "ca").expect(10, "not trusted on db, web")
 }

@@ -218,7 +218,6 @@ func TestCommandsSuggestInitForMissingMounts(t *testing.T) {
 	address := os.Getenv("BAO_ADDR")
 	first := runOmenLine(t, "hosts").runHint("omen init")
 	ready := first.retryWithFlag("--address", "https://HOST:PORT", address)
-	ready.runHint("omen join-command").expect(0, "^omen-agent join ")
 	runOmenLine(t, "join-line verifier").runHint("omen init").expect(0)
 	runOmenLine(t, "join-line verifier").expect(0)
 	chdirToFleet(t, "")
@@ -234,7 +233,7 @@ func TestInitSuggestsMissingFlags(t *testing.T) {
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	root := mountExternalCA(t, f, fleettest.PKIPath)
 	runShell(t, "omen init").retryWithFlag("--auth-path", "NAME", "hosts").retryWithFlag("--address", "https://HOST:PORT", os.Getenv("BAO_ADDR")).
-		retryWithFlag("--pki").retryWithFlag("--pki-root", "FILE", root).expect(0, "pki_int signs their certificates")
+		retryWithFlag("--pki", "pki_omen_int", fleettest.PKIPath).retryWithFlag("--pki-root", "FILE", root).expect(0, "pki_int signs their certificates")
 	runOmenLine(t, "join-line nginx").expect(0, "auth/hosts")
 }
 

@@ -22,14 +22,6 @@ import (
 	"funlab.casa/omen/internal/testutil/proxy"
 )
 
-// expectAbsent checks that the output does not contain substring.
-func (r *result) expectAbsent(substring string) {
-	r.t.Helper()
-	if strings.Contains(r.stdout+r.stderr, substring) {
-		r.t.Errorf("%s still prints %q:\n%s%s", r.command, substring, r.stdout, r.stderr)
-	}
-}
-
 // after returns a result with only the output that follows substring. It fails the test if the
 // output does not contain substring.
 func (r *result) after(substring string) *result {

@@ -82,6 +82,14 @@ func (r *result) expect(code int, patterns ...string) {
 	}
 }
 
+// expectAbsent checks that the output does not contain substring.
+func (r *result) expectAbsent(substring string) {
+	r.t.Helper()
+	if strings.Contains(r.stdout+r.stderr, substring) {
+		r.t.Errorf("%s still prints %q:\n%s%s", r.command, substring, r.stdout, r.stderr)
+	}
+}
+
 // decodeJSON decodes the command's stdout into v.
 func (r *result) decodeJSON(v any) {
 	r.t.Helper()

@@ -38,7 +38,7 @@ func (a *auditor) checkRootControl() {
 		roots = append(roots, m.Roots()...)
 	}
 	for _, ca := range setup.IntermediatesWithoutPathLimit(cas, roots) {
-		a.addFinding(KindCA, setup.UnlimitedIntermediateHint, "%s", setup.DescribeMissingPathLimit(ca.Certificate(), ca.Mount))
+		a.reportMissingPathLimit(ca, setup.OldAgentHint)
 	}
 	a.checkRootKeys(f.PKI, cas)
 }
@@ -56,9 +56,15 @@ func (a *auditor) checkSignerPathLimits(cas []*openbao.CA) {
 	for _, ca := range cas {
 		c := ca.Certificate()
 		if ca.Default && slices.Contains(mounts, ca.Mount) && !x509util.IsSelfSignedCA(c) && c.MaxPathLen < 0 {
-			a.addFinding(KindCA, "upgrade omen-agent on every host, then sign a new intermediate CA with max_path_length=0",
-				"%s", setup.DescribeMissingPathLimit(c, ca.Mount))
+			a.reportMissingPathLimit(ca, "upgrade omen-agent on every host, then sign a new intermediate CA with max_path_length=0")
 		}
+	}
+}
+
+// reportMissingPathLimit adds a finding if a host may mistake an intermediate CA for a new root.
+func (a *auditor) reportMissingPathLimit(ca *openbao.CA, hint string) {
+	if hosts := setup.HostsThatMayRunV02(a.hosts); len(hosts) > 0 {
+		a.addFinding(KindCA, hint, "%s", setup.DescribeMissingPathLimit(ca, hosts))
 	}
 }
 

@@ -80,7 +80,7 @@ func (a *auditor) checkChecksum(mount openbao.Mount, nodes openbao.Nodes) {
 	entry := bao.CatalogEntry(mount.Type, mount.Version)
 	if err := bao.Err(); openbao.IsBinaryMissing(err) {
 		where := pluginbinary.LocateMissing(a.bao, nodes, mount.Type, mount.Version)
-		a.addFinding(KindPlugin, pluginbinary.ReinstallHint(mount.Version, where), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
+		a.addFinding(KindPlugin, pluginbinary.ReinstallHint(mount.Version, where, nodes), "OpenBao cannot find the plugin binary, so no host can log in after a restart: %v", err)
 		return
 	} else if err != nil {
 		a.note(pluginbinary.ChecksumUnknownNote(err))
@@ -123,7 +123,7 @@ func (a *auditor) findUnusableBinary(entry *openbao.CatalogEntry, nodes openbao.
 		path := filepath.Join(dir, entry.Command)
 		info, err := os.Stat(path)
 		if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&0o111 == 0 {
-			a.addFinding(KindPlugin, pluginbinary.ReinstallHint(entry.Version, "this machine"),
+			a.addFinding(KindPlugin, pluginbinary.ReinstallHint(entry.Version, "this machine", nodes),
 				"the plugin binary %s is missing or not executable, so no host can log in after a restart", path)
 			return true
 		}

@@ -86,6 +86,7 @@ type comparison struct {
 	coverage       *fleet.Coverage             // names in the file, and OpenBao's addresses
 	managedRoles   map[string][]string         // paths of existing managed PKI roles, keyed by host name
 	byPreviousName map[string]*fleet.Host      // renamed hosts, keyed by their previous name
+	neededDomains  []string                    // cached result of [comparison.findNeededDomains]
 	rootChecks     map[string]RootCheck        // keyed by PKI mount
 }
 
@@ -119,7 +120,7 @@ func (c *comparison) collectClaims() {
 			}
 			for _, name := range cert.Names {
 				if !fleet.ConstraintsAllow(c.observed.CAChains[mount], name) {
-					c.Add(h.LineOf(cert.Program), "remove the name, or use another CA", "%s: the name constraints of %s do not allow %s%s",
+					c.Add(h.LineOf(cert.Program), c.excludedNameHint(mount, name), "%s: the name constraints of %s do not allow %s%s",
 						cert.Program, mount, name, permittedDomainsSuffix(c.observed.CAChains[mount]))
 				}
 			}
@@ -208,14 +209,14 @@ func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
 
 // warnAboutOldAgents warns if a host has to join with a program that omen-agent v0.2 does not
 // support. It skips hosts that have sent a report, because only newer agents send reports. It also
-// skips hosts on which the plan installs a package.
+// skips new hosts, and hosts on which the plan installs a package.
 func (c *comparison) warnAboutOldAgents() {
 	var hosts, programs []string
 	for _, d := range c.diff.Hosts {
 		record, _ := c.observed.RecordOf(c.fleet.Find(d.Host))
 		newerPrograms := slices.DeleteFunc(c.fleet.Find(d.Host).JoinArgs(), program.SupportedByV02)
 		switch {
-		case record.HasLoggedIn() && !d.Rejoin:
+		case !record.HasLoggedIn(), !d.Rejoin:
 		case record.Report != nil, d.Upgrade != nil:
 		case len(newerPrograms) > 0:
 			hosts = append(hosts, d.Host)

@@ -383,7 +383,7 @@ func TestCompareRejectsConflicts(t *testing.T) {
 		}, want: "fleet.toml:6: web4.example.test is listed for host web4, but belongs to host web3 through the PKI role pki_int/roles/web3.server"},
 		"a name that the CA may not sign": {file: twoHostsFile, mutate: func(observed *Observed) {
 			observed.CAChains = chainWith(func(ca *x509.Certificate) { ca.PermittedDNSDomains = []string{"web3.example.test", "www.example.test"} })
-		}, want: "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test (the CA is valid only for web3.example.test, www.example.test): remove the name"},
+		}, want: "fleet.toml:7: nginx: the name constraints of pki_int do not allow web4.example.test (the CA is valid only for web3.example.test, www.example.test): correct or remove the name"},
 		"no CA for Keylime's clients": {file: serverLine + "[host.a]\ntenant=[\"a.test\"]\n", mutate: func(observed *Observed) { observed.KeylimeClients = nil },
 			want: "fleet.toml:3: tenant needs a CA for Keylime's clients, but this OpenBao has none: run \"omen init --keylime\" to create it"},
 		"a policy in JSON": {file: twoHostsFile, mutate: func(observed *Observed) {

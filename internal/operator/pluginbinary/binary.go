@@ -87,7 +87,7 @@ var errBinaryNotLocal = errors.New("the plugin binary is not on this machine")
 // A missing binary is normal on a workstation, so that note does not read like a failure.
 func ChecksumUnknownNote(err error) string {
 	if errors.Is(err, errBinaryNotLocal) {
-		return "to also verify the plugin binary's checksum, run this command on an OpenBao node"
+		return "to also verify the plugin binary's checksum, run this command on an OpenBao node, inside its container if it has one"
 	}
 	return "cannot check the plugin binary against its registered checksum: " + err.Error()
 }
@@ -95,8 +95,3 @@ func ChecksumUnknownNote(err error) string {
 // DeclaredHint explains how to repair the checksum of a plugin that is declared in the servers'
 // configuration, which omen cannot change.
 const DeclaredHint = "restore the previous binary, or correct sha256sum in the plugin stanza of every server's configuration"
-
-// ReinstallHint returns the hint for a binary that is missing.
-func ReinstallHint(version, where string) string {
-	return "reinstall the package openbao-plugin-auth-tpm " + version + " on " + where
-}

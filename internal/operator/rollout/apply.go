@@ -135,7 +135,7 @@ func checkPlugin(bao *openbao.Client, diff *planner.Diff) {
 			continue
 		}
 		if order, _ := planner.CompareVersions(bao.PluginVersion, d.Upgrade.To); order < 0 {
-			bao.Failf("upgrade the plugin first: install its package on every node, then run omen init", "the plugin is version %s, which is older than omen-agent %s", bao.PluginVersion, d.Upgrade.To)
+			bao.Failf("upgrade the plugin first: install its package on every node, or on the host of its container, then run omen init", "the plugin is version %s, which is older than omen-agent %s", bao.PluginVersion, d.Upgrade.To)
 		}
 	}
 }

@@ -25,6 +25,7 @@ func (r *Rotation) planAnnounce() {
 	if r.Bao.Err() != nil {
 		return
 	}
+	r.IsNew = !slices.ContainsFunc(r.authorities, func(a *authority) bool { return a.next != nil })
 	permitted := r.nextPermittedDomains()
 	pending := lists.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() || r.mustKeepAnnouncing(a) })
 	r.planNewRoots(pending, permitted)
@@ -150,8 +151,11 @@ func (a *authority) createSigner(bao *openbao.Client) {
 
 // announcedCAs returns the new CAs that hosts must see in the mount's chain. The entry of a CA that
 // does not exist yet is nil.
+//
+// The cross certificate comes before the new root. OpenSSL follows the first issuer that a server
+// sends, so a client that trusts only the old root would stop at the self-signed new root.
 func (a *authority) announcedCAs() []*openbao.CA {
-	return lists.Union(nil, a.nextSigner(), a.importedNextRoot(), a.crossCert())
+	return lists.Union(nil, a.nextSigner(), a.crossCert(), a.importedNextRoot())
 }
 
 func (a *authority) isAnnounced() bool {
@@ -163,8 +167,8 @@ func (a *authority) isAnnounced() bool {
 // announce adds the new CAs to the chain of the old issuing CA, which announces them to hosts. That
 // is its last write.
 //
-// First, it adds the old CA to the chain of the new CA. A host that joins later needs the old CA,
-// and Keylime's Rust agent does not send it.
+// First, it adds the old chain to the chain of the new CA. A host that joins later needs the old CA,
+// and Keylime's Rust agent does not send it. A client that uses ca_chain as its CA file needs the old root.
 func (a *authority) announce(bao *openbao.Client) {
 	old := a.signer()
 	added := a.announcedCAs()
@@ -175,11 +179,35 @@ func (a *authority) announce(bao *openbao.Client) {
 	for _, ca := range lists.Filter(added, func(ca *openbao.CA) bool { return ca.KeyID != "" }) {
 		bao.Apply(openbao.Patch(ca.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"}))
 	}
-	chain := lists.Filter(a.cas, func(ca *openbao.CA) bool {
-		return ca.Mount == a.mount && slices.ContainsFunc(old.Chain, ca.Certificate().Equal)
-	})
-	bao.Apply(manualChainChange(lists.Union(added, old)))
-	bao.Apply(manualChainChange(lists.Union([]*openbao.CA{old}, slices.Concat(chain, added)...)))
+	oldChain := a.issuersOf(old.Chain)
+	bao.Apply(manualChainChange(lists.Union(added, oldChain...)))
+	if old != a.nextSigner() {
+		bao.Apply(manualChainChange(lists.Union(oldChain, added...)))
+	}
+}
+
+// issuersOf returns the issuers of the issuing mount that hold the certificates of chain, in its order.
+func (a *authority) issuersOf(chain []*x509.Certificate) (cas []*openbao.CA) {
+	for _, c := range chain {
+		if ca := a.findInMount(func(ca *openbao.CA) bool { return ca.Certificate().Equal(c) }); ca != nil {
+			cas = lists.Union(cas, ca)
+		}
+	}
+	return cas
+}
+
+// planChainOrder adds the step that moves the cross certificate before the new root, if an earlier
+// release has started the rotation. It skips a root that issues certificates itself, because OpenBao
+// starts every chain with the issuer.
+func (r *Rotation) planChainOrder(a *authority) {
+	announced := a.announcedCAs()
+	if a.rootIsSigner() || slices.Contains(announced, nil) {
+		return
+	}
+	chain := a.issuersOf(slices.Concat(a.nextSigner().Chain, a.roots))
+	if slices.Index(chain, a.crossCert()) > slices.Index(chain, a.importedNextRoot()) {
+		r.Add("reorder the chain of "+a.mount+", so that clients that trust only the old root accept it", manualChainChange(lists.Union(announced, chain...)))
+	}
 }
 
 // manualChainChange returns the change that sets the manual chain of cas[0] to cas. OpenBao sends that chain
@@ -228,7 +256,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 		return existing
 	}
 	if extra := namesOutsideDomains(requested, old.PermittedDNSDomains); len(extra) > 0 {
-		r.Bao.Failf(widerDomainsHint(old.PermittedDNSDomains, r.opts.Domains), "%q is valid for %s, and hosts refuse a new root that is also valid for %s",
+		r.Bao.Failf(widerDomainsHint(r.Bao, a.mount, old.PermittedDNSDomains, r.opts.Domains), "%q is valid for %s, and hosts refuse a new root that is also valid for %s",
 			x509util.CommonName(old), describeConstraints(old.PermittedDNSDomains), strings.Join(extra, ", "))
 	}
 	if len(requested) == 0 {
@@ -240,7 +268,7 @@ func (r *Rotation) requestedDomains(a *authority, old *x509.Certificate) []strin
 // checkRoleNames records an error if the name constraints exclude a name of a PKI role. OpenBao
 // would still sign that name, but every client would reject the certificate.
 func (r *Rotation) checkRoleNames(a *authority, permitted []string) {
-	for _, role := range r.Bao.Roles([]string{a.mount}, func(string) bool { return true }) {
+	for _, role := range allRoles(r.Bao, a.mount) {
 		names := lists.Filter(role.Domains, func(name string) bool {
 			_, err := netip.ParseAddr(name)
 			return err != nil

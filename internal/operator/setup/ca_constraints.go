@@ -52,27 +52,8 @@ func describeConstraints(permitted []string) string {
 	return "only " + strings.Join(permitted, ", ")
 }
 
-// domainCaveats returns the warnings that an operator must see before creating a root with name
-// constraints.
-func domainCaveats(permitted []string) []string {
-	if len(permitted) == 0 {
-		return nil
-	}
-	return []string{
-		"Mbed TLS cannot load a root that is limited to domains, so devices that use it cannot connect. The limit cannot be removed later",
-		"Java and Erlang ignore a root's domain limit, so the root's key can still impersonate any site to them. IP addresses are never limited",
-	}
-}
-
-// noteErlangIncompatibility warns that Erlang rejects a chain in which two CAs have name
-// constraints. Services present such a chain, through the cross certificate, during the second
-// stage of a rotation.
-func (r *Rotation) noteErlangIncompatibility(permitted []string) {
-	if len(permitted) > 0 {
-		r.Notef("Erlang clients, such as RabbitMQ and Elixir programs, reject the new certificates between the second and the third run " +
-			"if they still trust the old root. After the second run, configure them to trust only the new root")
-	}
-}
+// permanentLimitNote is the warning before a root gets new name constraints.
+const permanentLimitNote = "the limit to these domains is permanent, and rules out short names"
 
 // checkConstraintsTransferable records an error if the root has constraints that omen cannot copy
 // to a new root.
@@ -87,10 +68,20 @@ func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 
 // widerDomainsHint returns the hint for an operator who wants a CA for additional domains. A
 // rotation cannot do that, because hosts reject a new root with wider constraints.
-// The suggested CA keeps the existing domains, because the fleet's names are in them.
-func widerDomainsHint(existing, added []string) string {
-	domains := lists.Union(domainFlags(existing), added...)
-	return "leave out --domain. To cover other domains, create a CA in new mounts, which requires every host to join again: " + commandWithDomains(domains, "omen", "init", "--pki", "NAME")
+//
+// The suggested CA keeps only those existing domains in which hosts have names in mount. Any other
+// domain may be a typing error.
+func widerDomainsHint(bao *openbao.Client, mount string, existing, added []string) string {
+	child := bao.Child()
+	var names []string
+	for _, role := range lists.Filter(allRoles(child, mount), isNamedLikeHostRole) {
+		names = append(names, role.Domains...)
+	}
+	kept := lists.Filter(domainFlags(existing), func(domain string) bool {
+		return child.Err() != nil || len(namesOutsideDomains(names, []string{domain})) < len(names)
+	})
+	return "leave out --domain to keep this CA. Or create a CA in new mounts, which requires every host to join again: " +
+		openbao.NewCACommand(bao.AuthPath, unusedMountName(visibleMounts(bao), mount), lists.Union(kept, added...))
 }
 
 func commandWithDomains(domains []string, command ...string) string {

@@ -104,7 +104,7 @@ func (a *authority) newRootMount(bao *openbao.Client) (path string, exists bool)
 	if old := a.issuerWithKey(a.root); old != nil && (old.Mount != a.mount || a.rootIsSigner()) {
 		return old.Mount, true
 	}
-	mounts := openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret
+	mounts := visibleMounts(bao)
 	candidates := DedicatedRootMounts(a.mount)
 	for _, path := range candidates {
 		mount, exists := mounts[path+"/"]
@@ -161,8 +161,9 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 	description := fmt.Sprintf("create the root CA %q in %s", name, mount)
 	if a.mount == r.fleet.PKI.Path {
 		description += ", valid for " + describeConstraints(permitted)
-		r.Notes = append(r.Notes, domainCaveats(permitted)...)
-		r.noteErlangIncompatibility(permitted)
+		if !lists.SameSet(permitted, oldRoot.PermittedDNSDomains) {
+			r.Notes = append(r.Notes, permanentLimitNote)
+		}
 	}
 	r.Add(description).Action = func(bao *openbao.Client) error {
 		created := bao.Apply(openbao.Write(mount+"/root/rotate/internal", fields))
@@ -177,7 +178,7 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 		return nil
 	}
 	r.noteUnrecordedRoots(a, mount, name)
-	r.noteMissingPathLimits(a)
+	noteMissingPathLimits(r.Plan, a.cas, a.roots)
 }
 
 // noteUnrecordedRoots adds a note for each existing root that has the new root's name but will not
@@ -189,11 +190,5 @@ func (r *Rotation) noteUnrecordedRoots(a *authority, mount, name string) {
 			r.Notef("%s already has a root %q, which omen has not recorded and will not use. If an interrupted run left it, delete it: %s",
 				ca.Mount, name, openbao.Delete(ca.Path()))
 		}
-	}
-}
-
-func (r *Rotation) noteMissingPathLimits(a *authority) {
-	for _, ca := range IntermediatesWithoutPathLimit(a.cas, a.roots) {
-		r.Notef("%s. Upgrade omen-agent on every host. The risk ends when this rotation is finished", DescribeMissingPathLimit(ca.Certificate(), ca.Mount))
 	}
 }

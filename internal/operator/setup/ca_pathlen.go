@@ -8,20 +8,62 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
-// UnlimitedIntermediateHint explains how to replace an intermediate CA that lacks a path length
-// limit.
-const UnlimitedIntermediateHint = "upgrade omen-agent on every host. Then rotate to a root whose intermediate has max_path_length=0: omen ca replace"
+// OldAgentHint is the hint for the warning of [DescribeMissingPathLimit].
+const OldAgentHint = "upgrade omen-agent there, and let it report its version: omen apply --package FILE"
 
-// DescribeMissingPathLimit returns the warning for a CA that has no path length limit.
-func DescribeMissingPathLimit(ca *x509.Certificate, mount string) string {
+// DescribeMissingPathLimit returns the warning for a CA that has no path length limit. hosts is the
+// result of [HostsThatMayRunV02].
+func DescribeMissingPathLimit(ca *openbao.CA, hosts []string) string {
 	return fmt.Sprintf("the intermediate %q has no stricter path length limit than its root. omen-agent v0.2 can mistake it for a new root, "+
-		"so a token for %s can change the roots that those hosts trust", x509util.CommonName(ca), mount)
+		"so a token for %s can change the roots that it trusts. That version may run on %s", x509util.CommonName(ca.Certificate()), ca.Mount, abbreviate(hosts))
+}
+
+// HostsThatMayRunV02 returns the names of the hosts that have logged in, but have not reported an
+// omen-agent that is newer than v0.2.
+func HostsThatMayRunV02(hosts []openbao.Host) (names []string) {
+	const firstV03Build = "v0.3.0-0"
+	for _, h := range lists.Filter(hosts, openbao.Host.HasLoggedIn) {
+		if h.Report == nil || isOlder(h.Report.Version, firstV03Build) {
+			names = append(names, h.Name)
+		}
+	}
+	return names
+}
+
+// noteMissingPathLimits adds a note for each intermediate CA that a host may mistake for a new root.
+func noteMissingPathLimits(p *plan.Plan, cas []*openbao.CA, roots []*x509.Certificate) {
+	unlimited := IntermediatesWithoutPathLimit(cas, roots)
+	if len(unlimited) == 0 {
+		return
+	}
+	bao := p.Bao.Child() // a plugin that the plan has yet to upgrade may be unable to list the hosts
+	hosts := HostsThatMayRunV02(bao.Hosts())
+	if bao.Err() != nil {
+		hosts = []string{"any host, because omen cannot list the hosts"}
+	}
+	if len(hosts) == 0 {
+		return
+	}
+	for _, ca := range unlimited {
+		p.Notef("%s. To fix this, %s", DescribeMissingPathLimit(ca, hosts), OldAgentHint)
+	}
+}
+
+// abbreviate joins the first ten names, and counts the others.
+func abbreviate(names []string) string {
+	const limit = 10
+	if len(names) <= limit {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }
 
 // IntermediatesWithoutPathLimit returns the intermediate CAs that lack a path length limit and whose key

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -35,7 +36,7 @@ type RotationOptions struct {
 }
 
 // Rotation is the plan for the next stage of a CA rotation. It has no steps while the stage is
-// waiting for hosts or for old certificates to expire.
+// waiting for hosts, for pinned roles, or for old certificates to expire.
 type Rotation struct {
 	*plan.Plan
 	Stage              Stage                      `json:"stage"`
@@ -43,6 +44,8 @@ type Rotation struct {
 	LaggingHosts       []LaggingHost              `json:"missing_hosts"`
 	OldCertificates    int                        `json:"old_certificates"` // valid, unrevoked certificates from the old CAs
 	LastOldCertificate *openbao.IssuedCertificate `json:"last_old_certificate,omitempty"`
+	PinnedRoles        []string                   `json:"pinned_roles,omitempty"` // paths of the PKI roles whose issuer_ref names an old CA
+	IsNew              bool                       `json:"-"`                      // the plan starts a rotation, instead of continuing one
 
 	opts        RotationOptions
 	fleet       openbao.Fleet
@@ -55,7 +58,8 @@ type LaggingHost struct {
 	Host           string    `json:"host"`
 	State          string    `json:"state"`
 	LastSeen       time.Time `json:"last_seen,omitzero"`
-	ReportsNoRoots bool      `json:"silent"` // the host's report lists no roots at all
+	ReportsNoRoots bool      `json:"silent"`               // the host's report lists no roots at all
+	Restricted     bool      `json:"restricted,omitempty"` // require_attestation keeps the host from renewing
 }
 
 // ReplaceCA plans the next stage of rotating the fleet's CAs. It stores no state of its own. A
@@ -77,7 +81,43 @@ func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 			stage.plan()
 		}
 	}
+	if r.Stage == StageDelete && len(r.Steps) == 0 {
+		r.planSwitchRepair()
+	}
+	if len(r.Steps) > 0 {
+		r.noteOtherClients()
+	}
+	r.markRestrictedHosts()
 	return r
+}
+
+// planSwitchRepair reorders the chains of CAs that already issue, while the last stage has to wait.
+func (r *Rotation) planSwitchRepair() {
+	for _, a := range r.authorities {
+		r.planChainOrder(a)
+	}
+	if len(r.Steps) > 0 {
+		r.Stage = StageSwitch
+	}
+}
+
+// markRestrictedHosts sets [LaggingHost.Restricted], if the token may read the attestation records.
+func (r *Rotation) markRestrictedHosts() {
+	if len(r.LaggingHosts) == 0 {
+		return
+	}
+	var records *keylimestate.Fleet
+	r.Bao.IfAllowed(func(bao *openbao.Client) { records = bao.Keylime() })
+	if records == nil {
+		return
+	}
+	isRestricted := map[string]bool{}
+	for _, h := range records.Hosts {
+		isRestricted[h.Name] = h.Requirement.IsRestricted()
+	}
+	for i, h := range r.LaggingHosts {
+		r.LaggingHosts[i].Restricted = isRestricted[h.Host]
+	}
 }
 
 // hostsToWaitFor returns the hosts that have logged in, except those that the operator chose to skip.
@@ -115,15 +155,27 @@ func (r *Rotation) unswitchedCAs() []*authority {
 	return lists.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. The old
-// root stays the default of its own mount if it has also signed certificates outside the fleet.
+// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. A root's
+// mount that omen did not create waits for the last stage, because the site's clients may download
+// the old root and its CRL from there.
 func (r *Rotation) planDefaultIssuers(a *authority) {
 	if !a.hasSwitched() {
+		r.planChainOrder(a)
 		r.makeDefault(a.nextSigner(), "start issuing certificates from %q in %s")
 	}
-	old := a.issuerWithKey(a.root)
-	next := a.nextRootIssuer()
-	if old != nil && old.Default && old.Mount != a.mount && old.Mount == next.Mount && len(a.foreignCertificates(r.Bao)) == 0 {
+	if old := a.separateRootIssuer(); old != nil && !isForeignMount(visibleMounts(r.Bao), old.Mount) {
+		r.planDefaultRoot(a)
+	}
+}
+
+// planDefaultRoot adds the step that makes the new root the default issuer of the old root's mount,
+// unless the old root has uses outside the fleet.
+func (r *Rotation) planDefaultRoot(a *authority) {
+	old := a.separateRootIssuer()
+	if old == nil || !old.Default {
+		return
+	}
+	if next := a.nextRootIssuer(); old.Mount == next.Mount && a.otherUseOfRoot(r.Bao) == "" {
 		r.makeDefault(next, "make %q the default issuer of %s")
 	}
 }
@@ -146,7 +198,7 @@ func (r *Rotation) checkHostsTrustNextRoots() bool {
 		if reportsNoRoots || slices.ContainsFunc(r.authorities, func(a *authority) bool {
 			return a.lacksNextRoot(reported.Roots) || a.lacksNextRoot(reported.SystemRoots)
 		}) {
-			r.LaggingHosts = append(r.LaggingHosts, LaggingHost{h.Name, h.State, h.LastSeen, reportsNoRoots})
+			r.LaggingHosts = append(r.LaggingHosts, LaggingHost{Host: h.Name, State: h.State, LastSeen: h.LastSeen, ReportsNoRoots: reportsNoRoots})
 		}
 		if reportsNoRoots || len(reportedRoots(h)) > 0 {
 			r.Hosts++

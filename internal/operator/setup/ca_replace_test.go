@@ -78,7 +78,7 @@ func switchIssuers(f *rotationFixture) {
 	f.issuers["pki_root/next"].Default = true
 	signer := f.issuers["pki_int/next-signer"]
 	signer.Default = true
-	signer.Chain = append(signer.Chain, f.issuers["pki_int/signer"].Chain...)
+	signer.Chain = append(signer.Chain, f.issuers["pki_int/cross"].Certificate(), f.next.Certificate, f.signer.Certificate)
 }
 
 func fingerprints(cas ...testCA) (sums []string) {

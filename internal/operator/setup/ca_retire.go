@@ -14,16 +14,6 @@ import (
 	"funlab.casa/omen/internal/util/x509util"
 )
 
-// foreignCertificates returns the valid certificates that the old root has signed for purposes
-// outside the fleet. It checks only a root that has its own mount. omen does not delete a root
-// while such certificates exist.
-func (a *authority) foreignCertificates(bao *openbao.Client) []openbao.IssuedCertificate {
-	if old := a.issuerWithKey(a.root); old != nil && old.Mount != a.mount {
-		return a.validCertificates(bao, old.Mount, old)
-	}
-	return nil
-}
-
 // validCertificates returns the valid certificates in a mount that the given CAs have signed,
 // excluding the fleet's own CAs. A certificate is included if OpenBao does not list its issuer.
 func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...*openbao.CA) []openbao.IssuedCertificate {
@@ -51,20 +41,22 @@ func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.IssuedCertific
 // belonged to the deleted issuers.
 const retiredKeyPrefix = "omen-retired-"
 
-// planDelete plans to delete the old CAs. It waits until all hosts trust the new roots and no
-// certificate from the old CAs is still valid. The join document is published last, because
-// publishing it ends the rotation.
+// planDelete plans to delete the old CAs. It waits until all hosts trust the new roots, no
+// certificate from the old CAs is still valid, and no role names an old CA. The join document is
+// published last, because publishing it ends the rotation.
 func (r *Rotation) planDelete() {
 	if !r.checkHostsTrustNextRoots() {
 		return
 	}
 	for _, a := range r.authorities {
 		r.countOldCertificates(a)
+		r.PinnedRoles = append(r.PinnedRoles, rolesUsing(r.Bao, a.mount, a.oldIssuers()...)...)
 	}
-	if r.OldCertificates > 0 {
+	if r.OldCertificates > 0 || len(r.PinnedRoles) > 0 {
 		return
 	}
 	for _, a := range r.authorities {
+		r.planDefaultRoot(a)
 		r.planRetirement(a)
 	}
 	r.Notef(`from now on, phones, browsers and other clients that trust only the old root refuse all certificates. Run "omen ca" to see the new root`)
@@ -86,7 +78,7 @@ func (r *Rotation) countOldCertificates(a *authority) {
 			r.LastOldCertificate = &issued
 		}
 	}
-	for _, role := range r.Bao.Roles([]string{a.mount}, func(string) bool { return true }) {
+	for _, role := range allRoles(r.Bao, a.mount) {
 		if role.NoStore {
 			r.Notef("OpenBao does not store the certificates of %s, so check yourself that they have been renewed", role.Path())
 		}
@@ -128,9 +120,8 @@ func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
 	toDelete := lists.Filter(a.cas, func(ca *openbao.CA) bool { return ca.Mount == a.mount && a.isCrossCert(ca) })
 	old := a.oldIssuers()
 	keyIssuer := a.issuerWithKey(a.root)
-	foreign := a.foreignCertificates(r.Bao)
-	if len(foreign) > 0 {
-		r.Notef("%q and its key stay in %s, because it has also signed certificates outside the fleet, such as %q", x509util.CommonName(a.root), keyIssuer.Mount, strings.Join(foreign[0].Names, ", "))
+	if use := a.otherUseOfRoot(r.Bao); use != "" {
+		r.Notef("%q and its key stay in %s, because %s", x509util.CommonName(a.root), keyIssuer.Mount, use)
 	} else if keyIssuer != nil {
 		toDelete = append(toDelete, keyIssuer)
 	}

@@ -31,7 +31,7 @@ func (r *Rotation) usagesOfNewRoot(a *authority) []string {
 	if inherited, _ := tlsUsagesOf(a.root); len(inherited) > 0 {
 		return inherited
 	}
-	roles := r.Bao.Roles([]string{a.mount}, func(string) bool { return true })
+	roles := allRoles(r.Bao, a.mount)
 	if idx := slices.IndexFunc(roles, issuesNonTLSCertificates); idx >= 0 {
 		r.Notef("the new root is not limited to TLS, because %s issues certificates for other uses", roles[idx].Path())
 		return nil

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/shared/baoversion"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/lists"
 )
@@ -30,6 +31,7 @@ type InitOptions struct {
 	Domains         []string // name constraints of a new root
 	Keylime         bool     // whether to create a CA for Keylime clients
 	PluginPath      string   // copy of the plugin binary, if this machine is not a node
+	PackageDir      string   // where to look for the plugin besides the nodes' plugin directories
 	PluginInstalled bool     // assume that unreachable nodes have the plugin installed
 	VirtualRoots    string   // PEM roots for the TPMs of virtual machines
 	ListenerCAs     string   // PEM listener CAs to publish besides those in use
@@ -54,6 +56,7 @@ type initializer struct {
 	opts           InitOptions
 	server         ServerStatus
 	pluginName     string                         // name of the plugin in OpenBao's catalog
+	isMounted      bool                           // whether the auth method exists already
 	current        joindoc.Document               // current join document; zero if there is none
 	desired        joindoc.Document               // new join document, without the roots still to be created
 	listenerChains [][]*x509.Certificate          // certificate chains that OpenBao presents to hosts
@@ -84,10 +87,6 @@ func Init(bao *openbao.Client, opts InitOptions) (*plan.Plan, ServerStatus) {
 	return i.Plan, i.server
 }
 
-// minOpenBaoVersion is the first version that checks the IP addresses in a CSR against the PKI
-// role.
-const minOpenBaoVersion = "2.6.2"
-
 func (i *initializer) checkServer() {
 	i.server = openbao.Get[ServerStatus](i.Bao.WithNamespace(""), "sys/seal-status")
 	switch s := i.server; {
@@ -97,16 +96,34 @@ func (i *initializer) checkServer() {
 		i.Bao.Failf("restart it to unseal it: systemctl restart openbao.service", "OpenBao at %s is sealed", i.Bao.Address)
 	case s.Sealed:
 		i.Bao.Failf("unseal it: bao operator unseal", "OpenBao at %s is sealed", i.Bao.Address)
-	case strings.HasPrefix(s.Version, "1.") || i.Bao.IsVault(): // OpenBao's first release was 2.0
+	case baoversion.IsVault(s.Version) || i.Bao.IsVault():
 		i.Bao.Failf("the omen command needs OpenBao. The plugin and omen-agent work with Vault if you write the PKI roles and policies by hand",
 			"the server at %s is HashiCorp Vault %s, whose PKI roles cannot limit IP addresses", i.Bao.Address, s.Version)
-	case isOlder(s.Version, minOpenBaoVersion):
-		i.Bao.Failf("", "OpenBao at %s has version %s, but omen needs %s or newer", i.Bao.Address, s.Version, minOpenBaoVersion)
+	default:
+		i.checkVersion()
 	}
 }
 
-// isOlder reports whether the first semantic version is older than the second. It accepts versions
-// such as 2.7.2 and v0.2.0-rc1. An invalid version is older than every valid version.
+func (i *initializer) checkVersion() {
+	version := i.server.Version
+	isTooOld, err := baoversion.IsOlder(version, baoversion.Minimum)
+	if err != nil {
+		i.Bao.Failf("install a release of OpenBao, version "+baoversion.Minimum+" or newer", "%w", err)
+		return
+	}
+	if isTooOld {
+		i.Bao.Failf("upgrade OpenBao first. Older versions do not check the IP addresses in a certificate request, so a host could get a certificate for any address",
+			"OpenBao at %s has version %s, but omen needs %s or newer", i.Bao.Address, version, baoversion.Minimum)
+	}
+	// This is only a note, because a later patch release of an older series may have the repair.
+	lacksTransactions, _ := baoversion.IsOlder(version, baoversion.MinimumWithPostgreSQL) // the version is valid
+	if lacksTransactions && i.server.Storage == "postgresql" {
+		i.Notef("with PostgreSQL storage, the plugin's writes can fail on OpenBao %s. Upgrade to %s or newer", version, baoversion.MinimumWithPostgreSQL)
+	}
+}
+
+// isOlder reports whether the first semantic version is older than the second. It accepts Omen's
+// versions, such as v0.2.0-rc1. An invalid version is older than every valid version.
 func isOlder(version, than string) bool {
 	a, errA := semver.NewSemver(version)
 	b, errB := semver.NewSemver(than)

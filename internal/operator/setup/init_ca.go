@@ -27,6 +27,9 @@ const (
 	clientsMountDescription = "Signs the certificates of Keylime's clients (omen)"
 )
 
+// defaultMount is the default path of the mount that signs host certificates.
+const defaultMount = "pki_int"
+
 // The lifetimes of root and intermediate CAs.
 const tenYears, fiveYears = "87600h", "43800h"
 
@@ -54,12 +57,12 @@ func (i *initializer) readCAs() {
 // none.
 func (i *initializer) planPKI() {
 	configured := cmp.Or(i.opts.PKI, i.current.PKI.Path)
-	path := cmp.Or(configured, "pki_int")
+	path := cmp.Or(configured, defaultMount)
 	switch mount, exists := i.mounts[path+"/"]; {
 	case exists && mount.Type != "pki":
 		i.Bao.Failf("name a PKI mount with --pki MOUNT", "%s is a mount of type %s", path, mount.Type)
 	case exists && mount.Description != SignerMountDescription && configured == "":
-		i.Bao.Failf("pass "+termsafe.Command("--pki", path)+" to issue host certificates from this mount, or --pki NAME to create a new one",
+		i.Bao.Failf(i.separateMountHint(path)+". To share the existing CA and change its mount's settings, pass "+termsafe.Command("--pki", path)+" and no --domain",
 			"PKI mount %s already exists and was not created by omen", path)
 	case i.defaultChains[path] == nil:
 		i.createSigner(path)
@@ -69,18 +72,32 @@ func (i *initializer) planPKI() {
 		i.checkPermittedDomains(roots[len(roots)-1])
 	}
 	i.checkFleetNames(path)
-	i.noteMissingPathLimits(i.desired.PKI)
-	i.noteExpiry(i.defaultChains[path])
+	if i.isMounted && i.defaultChains[path] != nil {
+		noteMissingPathLimits(i.Plan, i.Bao.CAs(path), i.desired.PKI.Roots())
+	}
+	i.noteExpiry(path)
 	i.planSettings(path)
 	i.planRootCRL(path)
 }
 
-// noteExpiry adds a note about the first CA in a chain that expires within 180 days. A root that
+// separateMountHint offers new mounts instead of a path that is taken.
+func (i *initializer) separateMountHint(path string) string {
+	return "pass " + termsafe.Command("--pki", unusedMountName(i.mounts, path)) + " to give Omen a separate mount with a new CA, which affects no other client"
+}
+
+// noteExpiry adds a note about the first CA of a mount that expires within 180 days. A root that
 // was created with a mount's default settings is valid for only 32 days.
-func (i *initializer) noteExpiry(chain []*x509.Certificate) {
-	if idx := slices.IndexFunc(chain, func(ca *x509.Certificate) bool { return time.Until(ca.NotAfter) < 180*day }); idx >= 0 {
-		i.Notef("%q expires at %s. Replace it before then: omen ca replace", x509util.CommonName(chain[idx]), termsafe.Time(chain[idx].NotAfter))
+func (i *initializer) noteExpiry(path string) {
+	chain := i.defaultChains[path]
+	idx := slices.IndexFunc(chain, func(ca *x509.Certificate) bool { return time.Until(ca.NotAfter) < 180*day })
+	if idx < 0 {
+		return
 	}
+	advice := "Replace it before then: omen ca replace"
+	if isForeignMount(i.mounts, path) && len(foreignRoutes(i.Bao.Child(), path)) > 0 {
+		advice = `Renew it before then, and run "omen init" again` // a rotation would force a new root on the other clients
+	}
+	i.Notef("%q expires at %s. %s", x509util.CommonName(chain[idx]), termsafe.Time(chain[idx].NotAfter), advice)
 }
 
 // planKeylime plans a separate CA for Keylime clients, because every certificate from that CA
@@ -108,8 +125,10 @@ func (i *initializer) checkPermittedDomains(root *x509.Certificate) {
 	if len(requested) == 0 || lists.SameSet(requested, existing) {
 		return
 	}
-	hint := widerDomainsHint(existing, i.opts.Domains)
-	if len(namesOutsideDomains(requested, existing)) == 0 && i.current.PKI.Path == i.desired.PKI.Path && i.current.PKI.Path != "" {
+	hint := widerDomainsHint(i.Bao, cmp.Or(i.current.PKI.Path, i.opts.PKI, defaultMount), existing, i.opts.Domains)
+	isNarrower := len(namesOutsideDomains(requested, existing)) == 0
+	isInUse := i.current.PKI.Path != "" && i.current.PKI.Path == i.desired.PKI.Path
+	if isNarrower && isInUse && !isForeignMount(i.mounts, i.current.PKI.Path) {
 		hint = "rotate to a new root that is limited to these domains: " + commandWithDomains(i.opts.Domains, "omen", "ca", "replace")
 	}
 	i.Bao.Failf(hint, "the root %q already exists and is valid for %s. --domain applies only to a new root", root.Subject.CommonName, describeConstraints(existing))
@@ -124,7 +143,7 @@ func (i *initializer) createSigner(path string) {
 	root := RootMountOf(path)
 	name := i.opts.CAName + " Intermediate CA"
 	if mount, exists := i.mounts[root+"/"]; exists && mount.Description != rootMountDescription {
-		i.Bao.Failf("choose another name with --pki NAME, or use an existing mount with --pki MOUNT",
+		i.Bao.Failf(i.separateMountHint(path)+". To share an existing CA, pass --pki MOUNT",
 			"the root CA for %s needs the mount %s, which already exists and was not created by omen", path, root)
 	}
 	permitted := permittedDomainsFor(i.opts.Domains, new(x509.Certificate))
@@ -175,7 +194,7 @@ func (i *initializer) createRoot(path, name, mountDescription string, fields ope
 	description := fmt.Sprintf("create the root CA %q in %s", name, path)
 	if permitted, ok := fields[permittedDomainsField].([]string); ok {
 		description += ", valid for " + describeConstraints(permitted)
-		i.Notes = append(i.Notes, domainCaveats(permitted)...)
+		i.Notes = append(i.Notes, permanentLimitNote)
 	}
 	i.Add(description, append(i.mountPKI(path, mountDescription, tenYears), generate)...)
 }

@@ -12,14 +12,16 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/pluginbinary"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const pluginDirHint = `on %s%s:
   install the package openbao-plugin-auth-tpm
-  add this line to the server's configuration (/etc/openbao/openbao.hcl by default):
+  add this line to the server's configuration (in /etc/openbao/ or /etc/openbao.d/):
     plugin_directory = "/usr/lib/openbao/plugins"
+  if OpenBao runs in a container, mount that directory into it at the same path
   systemctl restart openbao.service
 %sthen run "omen init" again`
 
@@ -27,7 +29,7 @@ const pluginDirHint = `on %s%s:
 // directory.
 func (i *initializer) checkNodes() {
 	i.server.Nodes = i.Bao.Nodes()
-	i.Notes = i.server.Nodes.UncheckedNotes()
+	i.Notes = append(i.Notes, i.server.Nodes.UncheckedNotes()...)
 	unconfigured := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.PluginDir == "" })
 	var order, unseal string
 	if len(unconfigured) > 1 {
@@ -54,6 +56,7 @@ func (i *initializer) planAuthMethod() {
 		i.planMount("enable the TPM auth method at "+auth+", and check that every node can run the plugin", auth, "Hosts log in with their TPMs", p)
 		return
 	}
+	i.isMounted = true
 	i.pluginName = mount.Type
 	if !slices.Contains(openbao.PluginNames(), i.pluginName) {
 		i.Bao.Failf("choose another path with --auth-path auth/NAME", "%s already exists and is a mount of type %s", auth, i.pluginName)
@@ -131,7 +134,7 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	tune := openbao.Write("sys/"+i.Bao.AuthPath+"/tune", openbao.Fields{"plugin_version": version})
 	step := i.Add("upgrade the plugin of "+i.Bao.AuthPath+" from "+from+" to "+p.Version, tune, i.reloadChange())
 	step.Action = func(*openbao.Client) error {
-		return notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)
+		return i.notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)
 	}
 }
 
@@ -179,7 +182,7 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *p
 		if _, err := plan.ApplyAll(bao, enable); err != nil {
 			return addChecksumHint(err)
 		}
-		err := notInstalledError(i.server.Nodes.MissingPlugin(auth, p.SHA256, mountTimeout), p)
+		err := i.notInstalledError(i.server.Nodes.MissingPlugin(auth, p.SHA256, mountTimeout), p)
 		if err == nil {
 			return nil
 		}
@@ -193,20 +196,24 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *p
 }
 
 // notInstalledError returns the error for nodes that lack the plugin, or nil if nodes is empty.
-func notInstalledError(nodes openbao.Nodes, p plugin) error {
+func (i *initializer) notInstalledError(nodes openbao.Nodes, p plugin) error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	return notInstalledAtError(nodes.String(), p)
+	return i.notInstalledAtError(nodes.String(), nodes, p)
 }
 
-// notInstalledAtError is like [notInstalledError], but takes a description of the nodes.
-func notInstalledAtError(where string, p plugin) error {
-	binary := pluginFilePrefix + p.Version
+// notInstalledAtError is like [initializer.notInstalledError], but also takes a description of the nodes.
+func (i *initializer) notInstalledAtError(where string, nodes openbao.Nodes, p plugin) error {
+	binary := pluginbinary.FilePrefix + p.Version
 	if p.SHA256 != "" {
 		binary += " with the SHA-256 " + p.SHA256
 	}
-	return errhint.Errorf(`install the package openbao-plugin-auth-tpm there, from the same file as on the other nodes, then run "omen init" again`,
+	source := pluginbinary.PackagedPath(p.Version)
+	if versionFromPath(i.opts.PluginPath) == p.Version {
+		source = i.opts.PluginPath
+	}
+	return errhint.Errorf(pluginbinary.InstallHint(source, nodes)+`. Then run "omen init" again`,
 		"the plugin is not installed on %s (%s)", where, binary)
 }
 

@@ -35,11 +35,14 @@ func TestInitRefusesCAThatExcludesFleetNames(t *testing.T) {
 	})
 }
 
-func TestHintForSecondDomainKeepsFirst(t *testing.T) {
+func TestHintForNewDomainKeepsDomainsInUse(t *testing.T) {
 	f := newInitFixture(t)
-	f.useRoot(limitedTo("a.test", "localhost"))
+	f.useRoot(limitedTo("typo.test", "a.test", "localhost"))
+	f.mount("pki_omen_root", "")
+	f.Set("pki_int/roles", baostub.Listing{"web.nginx": nil})
+	f.Set("pki_int/roles/web.nginx", openbao.Fields{"allowed_domains": []string{"web.a.test"}})
 	f.opts.Domains = []string{"b.test"}
-	baostub.CheckText(t, errhint.Of(f.plan().Err()), "omen init --pki NAME --domain a.test --domain b.test", "")
+	baostub.CheckText(t, errhint.Of(f.plan().Err()), "omen init --pki pki_omen2_int --domain a.test --domain b.test", "")
 }
 
 func TestInitRefusesAddressThatWildcardCovers(t *testing.T) {

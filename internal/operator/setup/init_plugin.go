@@ -14,10 +14,8 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/pluginbinary"
+	"funlab.casa/omen/internal/util/lists"
 )
-
-// pluginFilePrefix is the file name of the plugin binary without its version.
-const pluginFilePrefix = "openbao-plugin-auth-tpm-"
 
 // plugin is an entry in OpenBao's plugin catalog.
 type plugin struct {
@@ -52,7 +50,7 @@ func (i *initializer) newerPlugin(running string) (zero plugin) {
 	case running == "":
 		i.Bao.Failf(`install the package openbao-plugin-auth-tpm on every node and run "omen init" on one of `+
 			"them, or pass a copy of the binary with --plugin FILE",
-			"the plugin is not registered in OpenBao, and its binary is not in %s on this machine", i.server.Nodes[0].PluginDir)
+			"the plugin is not registered in OpenBao, and its binary is not in %s on this machine", strings.Join(i.searchDirs(), " or "))
 	}
 	return zero
 }
@@ -74,7 +72,7 @@ func (i *initializer) catalogEntry(name, version string) *openbao.CatalogEntry {
 	err := bao.Err()
 	if openbao.IsBinaryMissing(err) {
 		where := pluginbinary.LocateMissing(i.Bao, i.server.Nodes, name, version)
-		i.Bao.Failf(pluginbinary.ReinstallHint(version, where)+`, then run "omen init" again`, "the plugin is not installed on %s: %w", where, err)
+		i.Bao.Failf(pluginbinary.ReinstallHint(version, where, i.server.Nodes)+`, then run "omen init" again`, "the plugin is not installed on %s: %w", where, err)
 		return nil
 	}
 	i.Bao.Fail(err)
@@ -99,21 +97,21 @@ func (i *initializer) registeredPlugin() (newest plugin) {
 }
 
 // localPlugin returns the path given with --plugin, or else the path of the newest plugin binary in
-// this machine's plugin directory.
+// the directories of [initializer.searchDirs].
 func (i *initializer) localPlugin() (newest string) {
 	if path := i.opts.PluginPath; path != "" {
-		if !strings.HasPrefix(filepath.Base(path), pluginFilePrefix+"v") {
-			i.Bao.Failf("", "%s must be named %sVERSION", path, pluginFilePrefix)
+		if !strings.HasPrefix(filepath.Base(path), pluginbinary.FilePrefix+"v") {
+			i.Bao.Failf("", "%s must be named %sVERSION", path, pluginbinary.FilePrefix)
 		}
 		return path
 	}
-	for _, dir := range pluginbinary.Directories(i.server.Nodes) {
+	for _, dir := range i.searchDirs() {
 		files, err := os.ReadDir(dir)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			i.Notef("cannot look for a newer plugin: %v", err)
 		}
 		for _, file := range files {
-			if strings.HasPrefix(file.Name(), pluginFilePrefix+"v") && isOlder(versionFromPath(newest), versionFromPath(file.Name())) {
+			if strings.HasPrefix(file.Name(), pluginbinary.FilePrefix+"v") && isOlder(versionFromPath(newest), versionFromPath(file.Name())) {
 				newest = filepath.Join(dir, file.Name())
 			}
 		}
@@ -121,8 +119,18 @@ func (i *initializer) localPlugin() (newest string) {
 	return newest
 }
 
+// searchDirs returns the directories of this machine that may hold the plugin. The package's directory
+// is among them, because a node's plugin directory may exist only inside a container.
+func (i *initializer) searchDirs() []string {
+	dirs := pluginbinary.Directories(i.server.Nodes)
+	if i.opts.PackageDir == "" {
+		return dirs
+	}
+	return lists.Union(dirs, i.opts.PackageDir)
+}
+
 func versionFromPath(path string) string {
-	return strings.TrimPrefix(filepath.Base(path), pluginFilePrefix)
+	return strings.TrimPrefix(filepath.Base(path), pluginbinary.FilePrefix)
 }
 
 // register plans to add a binary to the catalog as a new version.
@@ -160,11 +168,11 @@ func (i *initializer) registrationError(p plugin) error {
 		return nil
 	}
 	if len(i.server.Nodes) == 1 || active[0].Address == i.Bao.Address {
-		return notInstalledError(active, p)
+		return i.notInstalledError(active, p)
 	}
 	// A standby looks for the binary before it forwards the write, and the response does not say
 	// which of the two nodes lacks the binary.
-	return notInstalledAtError(active.String()+" or on the node that serves "+i.Bao.Address, p)
+	return i.notInstalledAtError(active.String()+" or on the node that serves "+i.Bao.Address, i.server.Nodes, p)
 }
 
 // inRootNamespace makes a shell command run in the root namespace, which holds the plugin catalog.

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/pluginbinary"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/proxy"
@@ -82,7 +83,7 @@ func TestInitUpgradesPluginSafely(t *testing.T) {
 				plugin{Type: "auth", Name: "tpm", Version: "v9.0.0", Builtin: true})
 		}, upgrades, "v9"},
 		"misnamed copy": {func(f *initFixture) { f.opts.PluginPath = f.install(f.pluginDir, "latest", "new") }, "must be named", ""},
-		"missing copy":  {func(f *initFixture) { f.opts.PluginPath = filepath.Join(f.pluginDir, pluginFilePrefix+"v0.4.0") }, "read the plugin binary", ""},
+		"missing copy":  {func(f *initFixture) { f.opts.PluginPath = filepath.Join(f.pluginDir, pluginbinary.FilePrefix+"v0.4.0") }, "read the plugin binary", ""},
 		"unreadable catalog": {func(f *initFixture) {
 			f.entry.Name = ""
 			f.Set(openbao.CatalogPath+"tpm", baostub.Broken())

@@ -64,7 +64,7 @@ func (i *initializer) planReload(description string, p plugin) {
 		if _, err := plan.ApplyAll(bao, reload); err != nil {
 			return addChecksumHint(err)
 		}
-		return notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)
+		return i.notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)
 	}
 }
 

@@ -102,14 +102,3 @@ func (i *initializer) findRoot(path string) *x509.Certificate {
 		"the chain of %s ends in %q, which is not a root certificate, and OpenBao does not have the CA that signed it", path, ca.Subject)
 	return nil
 }
-
-// noteMissingPathLimits adds a warning for each intermediate CA in a mount that lacks a path length limit.
-// See [lacksPathLimit].
-func (i *initializer) noteMissingPathLimits(m joindoc.Mount) {
-	if i.defaultChains[m.Path] == nil {
-		return
-	}
-	for _, ca := range IntermediatesWithoutPathLimit(i.Bao.CAs(m.Path), m.Roots()) {
-		i.Notef("%s. To fix this, %s", DescribeMissingPathLimit(ca.Certificate(), ca.Mount), UnlimitedIntermediateHint)
-	}
-}

@@ -7,26 +7,36 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // planSettings tunes a PKI mount for many short-lived certificates. OpenBao's defaults suit a few
-// long-lived certificates.
+// long-lived certificates. On a mount that omen did not create, a note says how each change affects
+// the mount's other clients.
 func (i *initializer) planSettings(path string) {
 	var allChanges []openbao.Change
 	var effects []string
-	addIfNeeded := func(effect string, changes []openbao.Change) {
-		if len(changes) > 0 {
-			allChanges = append(allChanges, changes...)
-			effects = append(effects, effect)
+	addIfNeeded := func(effect string, changes []openbao.Change, sideEffect string) {
+		if len(changes) == 0 {
+			return
+		}
+		allChanges = append(allChanges, changes...)
+		effects = append(effects, effect)
+		if isForeignMount(i.mounts, path) {
+			i.Notef("%s: %s", path, sideEffect)
 		}
 	}
-	addIfNeeded("never let certificates outlive the CA", i.capExpiryChanges(path))
+	addIfNeeded("never let certificates outlive the CA", i.capExpiryChanges(path),
+		"any client's certificate will be cut short at the CA's expiry")
 	// Without auto_rebuild, the CRL expires after three days.
-	addIfNeeded("renew the CRL automatically", i.changesToEnable(path+"/config/crl", "auto_rebuild"))
+	addIfNeeded("renew the CRL automatically", i.changesToEnable(path+"/config/crl", "auto_rebuild"),
+		"revocations will no longer reach the CRL at once. After each of your own, run: "+termsafe.Command("bao", "read", path+"/crl/rotate"))
 	// The tidy operation keeps certificates for three days after they expire. Until then, a
 	// certificate can be revoked by its serial number.
-	addIfNeeded("remove expired certificates", i.changesToEnable(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"))
-	addIfNeeded("show issued certificates in the audit log", i.auditKeyChanges(path))
+	addIfNeeded("remove expired certificates", i.changesToEnable(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"),
+		"the records of all clients' expired certificates will be deleted")
+	addIfNeeded("show issued certificates in the audit log", i.auditKeyChanges(path),
+		"the audit log will show all clients' CSRs and certificates")
 	if len(allChanges) > 0 {
 		i.Add("configure "+path+" for all certificates that it issues: "+strings.Join(effects, ", "), allChanges...)
 	}

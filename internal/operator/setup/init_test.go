@@ -15,6 +15,8 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/pluginbinary"
+	"funlab.casa/omen/internal/shared/baoversion"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
@@ -38,9 +40,9 @@ func checksum(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]
 func newInitFixture(t *testing.T) *initFixture {
 	t.Helper()
 	f := &initFixture{fixture: newFixture(t), pluginDir: t.TempDir()}
-	f.status = ServerStatus{Initialized: true, Version: minOpenBaoVersion}
+	f.status = ServerStatus{Initialized: true, Version: baoversion.Minimum}
 	f.nodes = openbao.Nodes{{APIAddress: f.Server.URL, Active: true}}
-	f.entry = openbao.CatalogEntry{Name: "tpm", Version: "v0.2.0", SHA256: checksum("old"), Command: pluginFilePrefix + "v0.2.0"}
+	f.entry = openbao.CatalogEntry{Name: "tpm", Version: "v0.2.0", SHA256: checksum("old"), Command: pluginbinary.FilePrefix + "v0.2.0"}
 	f.catalog = []plugin{{Type: "auth", Name: "tpm", Version: "v0.2.0"}}
 	f.auth = openbao.Mounts{"tpm/": {Type: "tpm", Version: "v0.2.0", RunningVersion: "v0.2.0"}}
 	audience := must.Get(attest.Audience(f.Server.URL, "", "auth/tpm"))(t)
@@ -55,7 +57,7 @@ func newInitFixture(t *testing.T) *initFixture {
 }
 
 func (f *initFixture) install(dir, version, content string) (path string) {
-	path = filepath.Join(dir, pluginFilePrefix+version)
+	path = filepath.Join(dir, pluginbinary.FilePrefix+version)
 	must.OK(f.t, os.WriteFile(path, []byte(content), 0o600))
 	return path
 }

@@ -110,7 +110,7 @@ func Policies(bao *openbao.Client) *plan.Plan {
 // rootMounts returns the mounts that hold the keys of the fleet's roots, as far as the token can
 // see them. toCreate lists the mounts that "omen ca replace" will create.
 func rootMounts(bao *openbao.Client, f openbao.Fleet) (existing, toCreate []string) {
-	bao.PKIMounts = openbao.Get[struct{ Secret openbao.Mounts }](bao, "sys/internal/ui/mounts").Secret.PathsOfType("pki")
+	bao.PKIMounts = visibleMounts(bao).PathsOfType("pki")
 	for _, a := range readAuthorities(bao, f) {
 		for _, root := range a.roots {
 			if keyIssuer := a.issuerWithKey(root); keyIssuer != nil {
