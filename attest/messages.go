@@ -4,6 +4,7 @@ package attest
 
 import (
 	"bytes"
+	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/json"
 	"io"
@@ -100,6 +101,8 @@ type LoginRequest struct {
 	// WantedName is the name that the host suggests for itself. It is only shown to the operator
 	// who reviews the pending queue.
 	WantedName string `json:"wanted_name,omitempty"`
+	// LoginKeySignature is the Ed25519 signature of Quote by the host's login key, if it has one.
+	LoginKeySignature []byte `json:"login_key_signature,omitempty"`
 }
 
 // Certification is the output of TPM2_Certify for one key (TPM 2.0 Part 3, 18.2).
@@ -222,7 +225,7 @@ func (c *Challenge) Check() error {
 //   - the version and the role name
 //   - the sizes of the challenge, quote, signature and audience
 //   - the characters of the audience
-//   - the length of the event log hash
+//   - the lengths of the event log hash and the login key's signature
 //   - the keys and their certifications
 //   - the PCR values and the event log
 //   - the ticket and the wanted name
@@ -249,6 +252,9 @@ func (m *LoginRequest) Check() error {
 	}
 	if len(m.EventLogHash) != sha256.Size {
 		return Refuse(RuleSyntax, "event_log_hash has %d bytes", len(m.EventLogHash))
+	}
+	if m.LoginKeySignature != nil && len(m.LoginKeySignature) != ed25519.SignatureSize {
+		return Refuse(RuleSyntax, "login_key_signature has %d bytes", len(m.LoginKeySignature))
 	}
 	if err := checkKeys(m.Keys); err != nil {
 		return err

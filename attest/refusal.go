@@ -48,6 +48,7 @@ const (
 	RuleEventLog       Rule = "event-log"        // the event log does not replay to the PCR values
 	RuleEventLogNeeded Rule = "event-log-needed" // the next login must include PCR values and the event log
 	RuleUnattested     Rule = "unattested"       // Keylime does not attest the host, which is restricted to another role
+	RuleLoginKey       Rule = "login-key"        // the host's login key has not signed the quote
 )
 
 // knownRules contains every rule, so that a client can distinguish a refusal from other error text.
@@ -57,7 +58,7 @@ var knownRules = map[Rule]bool{
 	RuleAudience: true, RuleQuoteType: true, RuleAKHierarchy: true, RuleEKAK: true,
 	RulePCRSelection: true, RuleBootPolicy: true, RuleHostUnknown: true, RuleState: true, RuleTPMTaken: true,
 	RulePending: true, RuleHostDisabled: true, RuleTicket: true, RuleNameTaken: true, RuleKey: true, RuleClone: true,
-	RulePCRDigest: true, RuleEventLog: true, RuleEventLogNeeded: true, RuleUnattested: true,
+	RulePCRDigest: true, RuleEventLog: true, RuleEventLogNeeded: true, RuleUnattested: true, RuleLoginKey: true,
 }
 
 // Known reports whether this protocol version defines r.

@@ -36,6 +36,8 @@ type admission struct {
 	bootStatus string
 	// restriction is the cause for which the host gets only the policy for unattested hosts, or "".
 	restriction string
+	// loginKeyState is the value of the token's metadata about the login key, or "".
+	loginKeyState string
 	// failedMonitorChecks lists the boot checks in monitor mode that failed.
 	failedMonitorChecks []string
 
@@ -168,6 +170,7 @@ func conflictToRefusal(err error) error {
 //   - A host record lists the TPM, or the role's enrolment method creates a record. See
 //     [backend.findHost].
 //   - The record lists the role (role) and is active (host-disabled).
+//   - The host's login key, if one is recorded, has signed the quote (login-key).
 //   - After a known challenge, the AK is still pinned to the TPM (state).
 //   - The TPM's counters have not decreased (clone).
 //   - The keys are proven to reside in the TPM, if the role requires that (key).
@@ -202,6 +205,9 @@ func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admiss
 	a.ekClass = p.challenge.ekClass
 	a.role = r
 	if err := a.checkHostRecord(p); err != nil {
+		return nil, err
+	}
+	if err := b.checkLoginKey(ctx, rd, a, p); err != nil {
 		return nil, err
 	}
 	return b.checkAttestation(ctx, rd, p, a)

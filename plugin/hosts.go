@@ -231,12 +231,15 @@ func (b *backend) releaseIndexKeys(ctx context.Context, tx *hostTx, name string,
 }
 
 // removeHost deletes a host record and everything that belongs to it: index entries, pins,
-// verdicts, the report and the Keylime record. It leaves a tombstone for each of the host's
-// identifiers.
+// verdicts, the report, the Keylime record and the login key. It leaves a tombstone for each of the
+// host's identifiers.
 func (b *backend) removeHost(ctx context.Context, tx *hostTx, name string) error {
 	h, err := load[host](ctx, tx, hostPrefix+name)
-	if err != nil || h == nil {
+	if err != nil {
 		return err
+	}
+	if h == nil { // a login key can precede its host
+		return tx.Delete(ctx, loginKeyPrefix+name)
 	}
 	if err := b.releaseIndexKeys(ctx, tx, name, h, nil, "deleted"); err != nil {
 		return err
@@ -247,7 +250,10 @@ func (b *backend) removeHost(ctx context.Context, tx *hostTx, name string) error
 	if err := tx.Delete(ctx, reportPrefix+name); err != nil {
 		return err
 	}
-	return tx.Delete(ctx, hostPrefix+name)
+	if err := tx.Delete(ctx, hostPrefix+name); err != nil {
+		return err
+	}
+	return tx.Delete(ctx, loginKeyPrefix+name)
 }
 
 func removeVerdicts(ctx context.Context, s logical.Storage, name string) error {

@@ -101,6 +101,10 @@ func hostResponseFields() map[string]*framework.FieldSchema {
 	fields["signed_boot"] = &framework.FieldSchema{
 		Type: framework.TypeMap, Description: "The host's signed boot policy, with the fields enforced, signers and options. Empty if the host has none.",
 	}
+	fields["login_key"] = &framework.FieldSchema{
+		Type: framework.TypeMap, Description: "The host's login key, with the field public_key. For a day after a login without the key, or until a failover, " +
+			"it also has refused_at, and used_since once the key has signed again. Absent if no key was ever recorded.",
+	}
 	fields["last_refusal"] = &framework.FieldSchema{
 		Type: framework.TypeMap, Description: "Why the last login attempt was refused, with the fields at, rule and detail. Empty after a " +
 			"successful login and after a failover.",
@@ -147,6 +151,9 @@ func (b *backend) describeHost(ctx context.Context, rd recordReader, name string
 		"boot": "", "would_refuse": []string{}, "last_refusal": b.describeLastRefusal(h), "report": report,
 		"state_change": h.StateChange.describe(), "signed_boot": describeSignedBoot(h.SignedBoot),
 		"boot_exemptions": []string{}, "has_boot_signers": false,
+	}
+	if err := b.addLoginKey(ctx, rd, name, h, data); err != nil {
+		return nil, err
 	}
 	if len(h.TPMIDs) == 0 {
 		return data, nil

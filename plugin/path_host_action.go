@@ -177,7 +177,7 @@ are refused as clone.
 `
 	replaceSynopsis    = "Replace the TPM of a host."
 	replaceDescription = `
-The host keeps its name, roles and state. The previous TPM gets tombstones. The accepted PCR
+The host keeps its name, roles, state and login key. The previous TPM gets tombstones. The accepted PCR
 digests, allow_uncertified_ek, the attestation key, the counters and the verdicts are removed.
 
 The request fails if the host already logs in with this TPM ID. To clear only the counters,

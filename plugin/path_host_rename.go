@@ -47,6 +47,10 @@ func (b *backend) renameHost(ctx context.Context, req *logical.Request, d *frame
 		case existing != nil:
 			return userErrorf("host %s already exists", to)
 		}
+		// Some storage has no transactions, so the new name gets the login key before the TPM.
+		if err := copyLoginKey(ctx, tx, from, to); err != nil {
+			return err
+		}
 		if err := b.putHostUnchecked(ctx, tx, to, nil, h, ""); err != nil {
 			return err
 		}
@@ -54,7 +58,19 @@ func (b *backend) renameHost(ctx context.Context, req *logical.Request, d *frame
 	}))
 }
 
-// moveHostRecords moves the report, the verdicts and the Keylime record of a host to its new name, and deletes its old record.
+// copyLoginKey also deletes a key that was recorded under the new name for a machine that never enrolled.
+func copyLoginKey(ctx context.Context, s logical.Storage, from, to string) error {
+	record, err := load[loginKeyRecord](ctx, s, loginKeyPrefix+from)
+	if err != nil {
+		return err
+	}
+	if record == nil {
+		return s.Delete(ctx, loginKeyPrefix+to)
+	}
+	return save(ctx, s, loginKeyPrefix+to, record)
+}
+
+// moveHostRecords moves the report, the verdicts and the Keylime record of a host to its new name, and deletes its old records.
 func moveHostRecords(ctx context.Context, s logical.Storage, from, to string) error {
 	roles, err := s.ListPage(ctx, verdictPrefix+from+"/", "", -1)
 	if err != nil {
@@ -71,7 +87,10 @@ func moveHostRecords(ctx context.Context, s logical.Storage, from, to string) er
 	if err := moveEntry(ctx, s, keylimeHostPrefix+from, keylimeHostPrefix+to); err != nil {
 		return err
 	}
-	return s.Delete(ctx, hostPrefix+from)
+	if err := s.Delete(ctx, hostPrefix+from); err != nil {
+		return err
+	}
+	return s.Delete(ctx, loginKeyPrefix+from)
 }
 
 func moveEntry(ctx context.Context, s logical.Storage, from, to string) error {
@@ -88,7 +107,7 @@ func moveEntry(ctx context.Context, s logical.Storage, from, to string) error {
 const (
 	renameSynopsis    = "Rename a host."
 	renameDescription = `
-The host keeps its TPM, attestation key, roles, state, verdicts and report. No tombstone is
+The host keeps its TPM, attestation key, login key, roles, state, verdicts and report. No tombstone is
 created. From its next login, it has the new name and the policy omen-host-<new name>.
 
 This request does not rename the host's policy or PKI roles. To rename all three, set the key

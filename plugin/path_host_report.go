@@ -48,6 +48,8 @@ func (b *backend) pathHostReport() *framework.Path {
 			"trusts_any_name":  {Type: framework.TypeBool, Description: "Whether omen-agent also adds roots without name constraints to the system trust store."},
 			"secrets":          {Type: framework.TypeSlice, Description: "For each secret: name, state (present, absent or failed), and the more exact state observed."},
 			"quarantines":      {Type: framework.TypeBool, Description: "Whether this host quarantines hosts that fail Keylime attestation."},
+			"wildcards":        {Type: framework.TypeBool, Description: "Whether omen-agent can request wildcard names."},
+			"login_keys":       {Type: framework.TypeBool, Description: "Whether omen-agent can sign with a login key."},
 			"alarms":           {Type: framework.TypeSlice, Description: "For each alarm: kind, level and since."},
 			"push_agent":       {Type: framework.TypeBool, Description: "Whether the host is configured for Keylime's push model agent."},
 			"keylime_settings": {Type: framework.TypeMap, Description: "The Keylime settings of the host's join command, by key."},

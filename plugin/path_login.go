@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 const loginPath = "login"
@@ -49,6 +50,8 @@ func (b *backend) pathLogin() *framework.Path {
 				"Only needed after event-log-needed."},
 			"ticket":      {Type: framework.TypeString, Description: "One-time ticket that enrols the host, base64.", DisplayAttrs: &framework.DisplayAttributes{Sensitive: true}},
 			"wanted_name": {Type: framework.TypeString, Description: "Host name to suggest to the operator who approves this TPM."},
+
+			"login_key_signature": {Type: framework.TypeString, Description: "Signature of the quote by the host's login key, base64."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation:         forwardedOp(b.handleLogin, "Log in by answering a challenge."),
@@ -130,6 +133,9 @@ func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*lo
 			Metadata: map[string]string{"host": a.hostName},
 		},
 	}
+	if a.loginKeyState != "" {
+		auth.Metadata[loginkey.Metadata] = a.loginKeyState
+	}
 	if len(m.Keys) > 0 {
 		auth.Metadata["key_sha256"] = formatKeyHashes(m.Keys)
 		auth.Metadata["key_claim"] = formatKeyClaims(m)
@@ -207,6 +213,6 @@ action by an operator.
 The token's metadata contains the host, the role, the class of the endorsement key, the boot
 verdict, and the SHA-256 of each key. Each key is marked as resident (proven to be in the TPM)
 or claimed. If the host is restricted for lack of attestation, the key unattested holds the
-cause.
+cause. If an operator has recorded or removed a login key, the key login_key is required or off.
 `
 )

@@ -12,6 +12,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 // statistics holds the counters and alarms since this process started. They are informational: no
@@ -28,6 +29,8 @@ type statistics struct {
 	// lastRefusals holds the latest refusal for each TPM that has proven its identity. Operators
 	// can read the detail here, which is withheld from the host.
 	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
+	// loginKeyRefusals holds the latest login of each TPM that lacked the login key.
+	loginKeyRefusals *lru.Cache[attest.TPMID, loginkey.Status]
 }
 
 // lastRefusal records why a login with a valid TPM proof was rejected.
@@ -59,7 +62,13 @@ func newStatistics(now time.Time) (*statistics, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &statistics{since: now, refusalCounts: map[attest.Rule]uint64{}, wouldRefuseCounts: map[string]uint64{}, lastRefusals: last}, nil
+	withoutKey, err := lru.New[attest.TPMID, loginkey.Status](maxLastRefusals)
+	if err != nil {
+		return nil, err
+	}
+	return &statistics{
+		since: now, refusalCounts: map[attest.Rule]uint64{}, wouldRefuseCounts: map[string]uint64{}, lastRefusals: last, loginKeyRefusals: withoutKey,
+	}, nil
 }
 
 // recordOutcome stores why a login with a valid TPM proof was rejected, or clears the TPM's last

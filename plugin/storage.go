@@ -29,9 +29,10 @@ const (
 	ticketPrefix    = "ticket/"      // SHA-256 of a ticket → ticket
 	pendingPrefix   = "pending/"     // TPM ID → pendingTPM
 	baselinePrefix  = "baseline/"
-	verdictPrefix   = "verdict/" // host/role → verdictRecord
-	reportPrefix    = "report/"  // host name → hostReportRecord
-	lastSeenPrefix  = "seen/"    // shard → encoded last-seen entries
+	verdictPrefix   = "verdict/"   // host/role → verdictRecord
+	reportPrefix    = "report/"    // host name → hostReportRecord
+	loginKeyPrefix  = "login-key/" // host name → loginKeyRecord
+	lastSeenPrefix  = "seen/"      // shard → encoded last-seen entries
 	approvalPrefix  = "approval/"
 	codePrefix      = "code/" // code of an unused approval → hostRef
 

@@ -34,6 +34,7 @@ type Report struct {
 	Secrets       []Secret      `json:"secrets,omitempty"`
 	Quarantines   bool          `json:"quarantines,omitempty"` // whether this host quarantines others that fail attestation
 	Wildcards     bool          `json:"wildcards,omitempty"`   // whether omen-agent can request wildcard names
+	LoginKeys     bool          `json:"login_keys,omitempty"`  // whether omen-agent can sign with a login key
 	Alarms        []Alarm       `json:"alarms,omitempty"`
 
 	// LocalRoots lists those of Roots that the host's administrator has configured, as opposed to roots from

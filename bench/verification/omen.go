@@ -3,6 +3,7 @@
 package verification
 
 import (
+	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/bench/proof"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 var audiences = []string{proof.Audience}
@@ -91,4 +93,20 @@ func omenRenewal(p *proof.Proof) error {
 	}
 	_, err = verify.Login(&p.Login, challenge, audiences)
 	return err
+}
+
+// newRenewalWithLoginKey returns [omenRenewal] for a host that signs its quotes with a login key.
+func newRenewalWithLoginKey(p *proof.Proof) (func() error, error) {
+	_, key, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	public := loginkey.PublicOf(key)
+	signature := loginkey.Sign(key, p.Login.Quote)
+	return func() error {
+		if !public.Verify(p.Login.Quote, signature) {
+			return errors.New("the login key's signature is invalid")
+		}
+		return omenRenewal(p)
+	}, nil
 }

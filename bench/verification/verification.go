@@ -82,5 +82,13 @@ func measureRenewal(ctx context.Context, m *proof.Machine, pairs int, metrics ma
 		return err
 	}
 	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(pairs, func() error { return omenRenewal(p) }, baseline)
+	if err != nil {
+		return err
+	}
+	withKey, err := newRenewalWithLoginKey(p)
+	if err != nil {
+		return err
+	}
+	metrics["verify_renewal_login_key_over_ecdsa"], err = medianCostRatio(pairs, withKey, baseline)
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/host/journald"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/util/clidoc"
 	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -172,6 +173,8 @@ type identityCommand struct {
 	Bank   string `help:"PCR bank to read." enum:"sha256,sha384" default:"sha256"`
 	PCRs   []int  `name:"pcrs" help:"PCRs to show and to include in the digest, separated by commas." default:"0,1,2,3,4,5,6,7" placeholder:"LIST"`
 	Device string `help:"TPM to use instead of the one in agent.toml: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
+
+	LoginKey bool `help:"Create this host's login key if it has none, and print the value for login_key in fleet.toml."`
 }
 
 // Run prints the TPM's identity and PCR values. It uses only the [tpm] table of agent.toml, and
@@ -188,7 +191,13 @@ func (i *identityCommand) Run(inv *invocation) error {
 	if err != nil {
 		return err
 	}
-	return printResult(inv, identity, printIdentity)
+	if !i.LoginKey {
+		return printResult(inv, identity, printIdentity)
+	}
+	if identity.LoginKey, err = loginkey.Ensure(loginkey.File); err != nil {
+		return fmt.Errorf("login key: %w", err)
+	}
+	return printResult(inv, identity, printLoginKey)
 }
 
 type configCommand struct {

@@ -66,6 +66,8 @@ var ruleHints = map[attest.Rule]string{
 	attest.RulePending: "ask an operator to run \"omen approve <host>\" and enter the code <code>. " + replacedTPMHint +
 		". In a manual setup, approve it with: bao write auth/tpm/pending/<TPM ID>/approve name=<host> roles=<role>. Then try again",
 	attest.RuleUnattested: agent.RestrictionHint,
+	attest.RuleLoginKey: "only root can log in as this host. If the host has lost its login key, as after a reinstallation, " +
+		"an operator can record a new key: set login_key in fleet.toml, and run \"omen apply <host>\"",
 	attest.RuleHostDisabled: "if this host is disabled or quarantined, an operator can allow it again with: omen enable <host>. " +
 		"If it was removed, replaced or denied, its TPM is banned. Before you enrol it again, lift the ban with: omen unban <TPM ID>",
 	attest.RuleTicket: "ask the operator for a new ticket. This one has expired, is not for this TPM (<TPM ID>) and role, or was used by another TPM. If you do not know that" +

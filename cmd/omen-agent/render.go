@@ -171,6 +171,11 @@ func printIdentity(w io.Writer, i *agent.Identity) {
 	}
 }
 
+func printLoginKey(w io.Writer, i *agent.Identity) {
+	termsafe.Fprintf(w, "TPM ID\t%s\n", i.TPMID)
+	termsafe.Fprintf(w, "login key\t%s\n", i.LoginKey)
+}
+
 func formatPCRs(pcrs []int) string {
 	numbers := make([]string, len(pcrs))
 	for i, p := range pcrs {

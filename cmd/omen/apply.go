@@ -133,6 +133,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {
 		r.Options.Version = packages[0].Version
+		r.Options.PackageLacksLoginKey = slices.ContainsFunc(packages, func(p *remote.Package) bool { return p.LacksLoginKey })
 		if r.Options.Version == "" {
 			termsafe.Fprintf(s.stderr, "note: no host will be upgraded, because this machine has neither dpkg nor rpm to read the package's version. "+
 				"The package will only be installed on hosts without omen-agent\n")
@@ -142,7 +143,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 }
 
 // reportDrift prints how the hosts still differ from the fleet file. Drift affects the exit code
-// only with --wait, or if a host has stopped trusting the fleet's root CA.
+// only with --wait, if a host has stopped trusting the fleet's root CA, or if a login key cannot be recorded.
 //
 // emptyDiff is the plan's diff if the plan had no changes, and nil otherwise.
 func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Rollout, output *applyOutput, emptyDiff *planner.Diff) error {
@@ -169,6 +170,9 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Ro
 	})
 	if i := slices.IndexFunc(diff.Drifts, func(g *planner.Drift) bool { return g.NeedsTrustRoot }); i >= 0 && err == nil {
 		return errhint.Errorf(diff.Drifts[i].Hint, "%s cannot renew: %s", diff.Drifts[i].Host, diff.Drifts[i].Problem)
+	}
+	if err == nil {
+		err = diff.CheckLoginKeys()
 	}
 	if c.Wait > 0 && len(driftedHosts) > 0 {
 		c.explainFailedWait(s.stderr, driftedHosts, diff.Blocked)

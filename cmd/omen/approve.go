@@ -81,8 +81,11 @@ func isDisplayedCode(text string) bool {
 // before the host requests certificates.
 func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client, file *fleet.Fleet) error {
 	onResult := func(r *rollout.Result) { printFailures(s.stderr, r) }
-	plan, _ := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult, Immediate: true})
-	return plan.Execute()
+	plan, diff := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult, Immediate: true})
+	if err := plan.Execute(); err != nil {
+		return err
+	}
+	return diff.CheckLoginKeys()
 }
 
 // promptForCode asks the operator for the approval code that the machine displays, and reads it

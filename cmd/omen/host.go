@@ -115,6 +115,9 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 		ids[i] = string(id)
 	}
 	r.writeRow("TPM", ids...)
+	if key := d.LoginKey.RequiredKey(); key != "" {
+		r.writeRow("login key", "required ("+key.Short()+")")
+	}
 	r.writeRow("enrolled", fmt.Sprintf("%s (%s)", termsafe.Time(d.Enrolled), cmp.Or(enrolmentDescriptions[d.EnrolmentMethod], d.EnrolmentMethod)))
 	r.writeRow("auth roles", strings.Join(d.Roles, ", "))
 	for _, c := range d.Certificates {

@@ -131,10 +131,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports that Keylime has stopped attesting a host"
           runbook: docs/reference/metrics.md#omenhostnotattested
-      # omen-agent has raised the alarm `secret`, `quarantine`, `restriction`, `verifier` or
+      # omen-agent has raised the alarm `secret`, `quarantine`, `restriction`, `login-key`, `verifier` or
       # `duplicate-agent`. Run `omen-agent status` on the host for the reason.
       - alert: OmenAlarm
-        expr: omen_alarm_level{kind=~"secret|quarantine|restriction|verifier|duplicate-agent"} >= 2
+        expr: omen_alarm_level{kind=~"secret|quarantine|restriction|login-key|verifier|duplicate-agent"} >= 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has raised the alarm {{ $labels.kind }}"

@@ -303,4 +303,8 @@ func (*fakeRunner) StartAgent(context.Context, *fleet.Host) (bool, error) { retu
 
 func (*fakeRunner) Disconnect(context.Context, *fleet.Host) {}
 
+func (*fakeRunner) EnsureLoginKey(context.Context, *fleet.Host) (*remote.Identity, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (*fakeRunner) IsAgentStopped(context.Context, *fleet.Host) (bool, error) { return false, nil }

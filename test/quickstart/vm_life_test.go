@@ -13,7 +13,7 @@ import (
 )
 
 // TestMachineLife follows the manual on a machine whose kernel measures what it runs. With automatic
-// quarantine, require_attestation and boot = "signed", the machine must stay attested through ordinary
+// quarantine, require_attestation, a login key and boot = "signed", the machine must stay attested through ordinary
 // events. It must be refused for an edited command line, and quarantined for running an unknown
 // program. Each step builds on the steps before it.
 func TestMachineLife(t *testing.T) {
@@ -35,11 +35,13 @@ func TestMachineLife(t *testing.T) {
 	// The controller logs an alarm for any restriction, however short.
 	s.runAndMatch("0", "bao read -format=json auth/tpm/keylime", `"limit": 7200`)
 	s.mustRun("! journalctl --unit=omen-agent | grep 'OpenBao restricts'")
+	s.refuseKeylimeUser()
 	s.runUnknownProgram("/var/tmp/mkinitramfs_abc123/scripts/init-top/miner")
 }
 
 func (s *site) setUp() {
-	s.enrolGuest()
+	s.enrolGuest("login_key = true")
+	s.runAndMatch("0", "omen host node1", `^login key +required`)
 	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
 	s.mustRun(`sed -i '/^\[host.node1\]/a boot = "signed"' fleet.toml`)
 	s.runAndMatch("0", "omen apply --yes", `signer "Debian Secure Boot CA"`)
@@ -49,6 +51,17 @@ func (s *site) setUp() {
 	s.follow(quarantineGuide, "Turn on automatic quarantine")
 	s.follow(keylimeGuide, "4. Measure programs", "5. Add a runtime policy", "6. Check whether a host is attested")
 	s.follow(requirementGuide, "Turn on require_attestation")
+}
+
+// refuseKeylimeUser checks that root has never lacked the login key, and that the Keylime agent's user cannot
+// log in. That user gets a directory in place of root's state, as a client of its own would have.
+func (s *site) refuseKeylimeUser() {
+	s.mustRun("! journalctl --unit=openbao | grep 'without its login key'")
+	s.guest.runAndMatch("3", `unshare --mount sh -ec 'mount -t tmpfs -o mode=755,uid=$(id -u keylime) none /var/lib/omen-agent; `+
+		`exec setpriv --reuid=keylime --regid=tss --clear-groups omen-agent login'`, "refused: login-key")
+	s.waitForSuccess("journalctl --unit=openbao | grep 'without its login key'")
+	s.guest.mustRun("omen-agent report")
+	s.runAndMatch("10", "omen status", "an intruder in the group tss", "needs no repair")
 }
 
 func (s *site) renew() {

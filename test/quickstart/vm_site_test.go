@@ -45,9 +45,14 @@ func newSite(t *testing.T, image guestImage) *site {
 	return s
 }
 
-// enrolGuest follows the Keylime guide until the verifier checks the guest's identity.
-func (s *site) enrolGuest() {
-	s.follow(keylimeGuide, "1. Create the CAs", "2. Describe your hosts", "3. Apply the file")
+// enrolGuest follows the Keylime guide until the verifier checks the guest's identity. It adds the
+// given lines to the guest's table.
+func (s *site) enrolGuest(lines ...string) {
+	s.follow(keylimeGuide, "1. Create the CAs", "2. Describe your hosts")
+	for _, line := range lines {
+		s.mustRun(`sed -i '/^\[host.node1\]/a ` + line + `' fleet.toml`)
+	}
+	s.follow(keylimeGuide, "3. Apply the file")
 	s.uuid = s.runAndMatch("0", "omen host node1", `agent ([0-9a-f]{64})`)
 }
 

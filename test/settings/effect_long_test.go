@@ -24,6 +24,8 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 	e := startTestEnv(t)
 	for name, test := range map[string]func(*fixture){
 		"trust with an unconstrained root": testTrustAnyName,
+		"login_key without SSH":            testLoginKeyWithoutSSH,
+		"login_key through a host's life":  testLoginKeyThroughHostsLife,
 		"ttl in agent.toml":                testAgentTTLOverridesFleet,
 		"ttl with names in agent.toml":     testTTLWithExplicitCommonName,
 		"ttl of a manually created role":   testManualRole,

@@ -37,6 +37,7 @@ func testsByKey() map[string]func(*fixture) {
 		"boot":          testBoot,
 		"boot_options":  testBootOptions,
 		"boot_signers":  testBootSigners,
+		"login_key":     testLoginKey,
 		"secrets":       testSecrets,
 
 		"require_attestation": testRequireAttestation,

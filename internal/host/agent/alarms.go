@@ -43,6 +43,7 @@ const (
 
 	AlarmAttestation    AlarmKind = "attestation"     // Keylime has stopped attesting a host
 	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
+	AlarmLoginKey       AlarmKind = "login-key"       // OpenBao has stopped requiring the login key
 	AlarmRestriction    AlarmKind = "restriction"     // OpenBao restricts a host because Keylime does not attest it
 	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
@@ -53,7 +54,7 @@ func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmNotServed, AlarmClock, AlarmLockout,
 		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmAttestation, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
-		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped, AlarmRestriction,
+		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped, AlarmRestriction, AlarmLoginKey,
 	}
 }
 

@@ -45,6 +45,9 @@ func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.C
 		if err == nil && role == r.agent.config.OpenBao.Role {
 			r.agent.recordRestriction(r.session)
 		}
+		if err == nil {
+			r.agent.recordLoginKeyState(r.session)
+		}
 		r.tpmID = r.prover.TPMID()
 		step.ErrorOf(err).TPMID = r.tpmID
 		return err
@@ -87,7 +90,7 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 		return step.Wrap(StepTPM, "", err)
 	}
 	r.stopwatch.begin(StepLogin)
-	r.session, err = r.agent.bao.Login(ctx, node, *login)
+	r.session, err = r.agent.sendLogin(ctx, node, *login)
 	if step.RuleOf(err) == attest.RulePCRSelection {
 		if cause := host.CheckQuoteHasPCRs(login, challenge.PCRSelection); cause != nil { // add a cause that only the host can detect
 			err = fmt.Errorf("%w: %w", err, cause)

@@ -132,6 +132,7 @@ func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
 	if err != nil {
 		return nil, err
 	}
+	a.refreshLoginKeyAlarm(s)
 	s.assess(observed)
 	r := a.buildReport(s)
 	return r, step.Wrap(StepLogin, "", a.sendReport(ctx, session, r))

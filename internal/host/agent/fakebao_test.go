@@ -43,6 +43,7 @@ type fakeBao struct {
 
 	policies    []string // policies of the issued tokens
 	restriction string   // cause for which tokens are restricted, or ""
+	loginKey    string   // what the tokens' metadata has about the login key
 	roleJSON    string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
 	// rejectIntermediates, if set, is the rule under which a challenge request with EK
 	// intermediates is rejected.
@@ -134,7 +135,7 @@ func (b *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 	switch action {
 	case "":
 		writeJSON(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
-			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, "host": "spire"}}})
+			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, "login_key": b.loginKey, "host": "spire"}}})
 	case "cut":
 		panic(http.ErrAbortHandler)
 	case "redirect":

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 // Identity holds the information that an operator needs to enrol this host. The TPM reports these
@@ -38,6 +39,8 @@ type Identity struct {
 	// CertificateMissing is set if the TPM stores no EK certificate and agent.toml does not set
 	// ek_certificate. The host cannot log in until ek_certificate is set.
 	CertificateMissing bool `json:"certificate_missing,omitempty"`
+
+	LoginKey loginkey.Public `json:"login_key,omitempty"` // set only for "omen-agent identity --login-key"
 }
 
 // Identify returns the TPM's identity and the values of the given PCRs. It does not contact

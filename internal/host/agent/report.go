@@ -80,6 +80,7 @@ func (a *Agent) logInAndReport(ctx context.Context) {
 func (a *Agent) buildReport(s *State) *report.Report {
 	r := &report.Report{Version: a.Version, Document: a.joinDocumentDigest(), Secrets: s.secretReportEntries(), Quarantines: a.config.Keylime.Quarantine}
 	r.Wildcards = true
+	r.LoginKeys = true
 	r.PushAgent = a.config.HasPushAgent()
 	r.KeylimeSettings = a.config.Keylime.Settings()
 	for _, c := range s.Certificates {
@@ -258,7 +259,8 @@ func (a *Agent) sendReport(ctx context.Context, session *bao.Session, r *report.
 	err := a.bao.Report(ctx, session, &legacyReport)
 	// An older plugin rejects the fields that it does not know, so retry without them.
 	legacyReport.LocalRoots = nil
-	if isMalformed(err) && r.LocalRoots != nil {
+	legacyReport.LoginKeys = false
+	if isMalformed(err) && (r.LocalRoots != nil || r.LoginKeys) {
 		err = a.bao.Report(ctx, session, &legacyReport)
 	}
 	legacyReport.Settings = nil

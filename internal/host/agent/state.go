@@ -119,6 +119,7 @@ func (a *Agent) State() *State {
 	if len(a.config.Secrets) > 0 {
 		a.addSecrets(s)
 	}
+	a.raiseLoginKeyAlarms(s)
 	return s
 }
 

@@ -49,7 +49,8 @@ type stateFile struct {
 	// These fields hold what only some commands observe, so that all commands can show it.
 	TPM            tpmHealth      `json:"tpm,omitzero"`
 	CheckInFailure checkInFailure `json:"check_in_failure,omitzero"`
-	Revoked        []string       `json:"revoked,omitempty"` // serial numbers
+	Revoked        []string       `json:"revoked,omitempty"`   // serial numbers
+	LoginKey       string         `json:"login_key,omitempty"` // loginkey.Required, loginKeyEnded or ""
 	Outputs        Outputs        `json:"outputs,omitzero"`
 
 	secrets.State

@@ -108,6 +108,7 @@ func removeHost(p *plan.Plan, h openbao.Host, roles []*pkirole.Role, bans func()
 		// An interrupted removal has already deleted the record. Recover the host's TPM IDs from its
 		// bans.
 	} else {
+		removeUnusedLoginKey(p, h.Name)
 		for _, b := range bans() {
 			if b.Host == h.Name && b.Reason == "deleted" {
 				h.TPMIDs = append(h.TPMIDs, attest.TPMID(b.Name))
@@ -124,6 +125,18 @@ func isOtherClientsRole(bao *openbao.Client, r *pkirole.Role) bool {
 		return false
 	}
 	return !strings.Contains(bao.PolicyText(attest.HostPolicy(r.Host())), r.Mount+"/sign/"+r.Name+`"`)
+}
+
+// removeUnusedLoginKey adds the step that deletes the login key of a host that never enrolled.
+func removeUnusedLoginKey(p *plan.Plan, name string) {
+	if attest.CheckHostName(name) != nil {
+		return
+	}
+	p.Bao.IfAllowed(func(bao *openbao.Client) {
+		if bao.LoginKey(name).RequiredKey() != "" {
+			p.Add("delete the login key of "+name, openbao.Delete(bao.HostPath(name)))
+		}
+	})
 }
 
 // removeIdentity adds the steps that delete the entities or aliases that the host's logins have

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/signedboot"
@@ -59,6 +60,9 @@ type Host struct {
 
 	RequireAttestation Switch        // whether OpenBao restricts the host while Keylime does not attest it
 	AttestationLimit   time.Duration // how long the host may be unattested; used only with On
+
+	LoginKey      Switch          // whether OpenBao requires the host's login key
+	LoginKeyValue loginkey.Public // "" if omen reads the key over SSH
 
 	// Settings holds the keys for the host's agent.toml, and the custom profiles that it uses.
 	Settings settings.Set

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/program"
 )
 
@@ -43,7 +44,7 @@ func (p *parser) parseHost(name string, v value, defaults map[string]value) *Hos
 	maps.Copy(h.values, table)
 	p.applySettings(h, defaults, keyNames(commonKeys)...)
 	p.applySettings(h, table, "group", "ssh_user", "boot", "ttl", "trust", "secrets", "quarantine", "auto_quarantine", "tpm", "was", "address", "ssh") // later keys override earlier keys
-	p.applySettings(h, table, "attest", "require_attestation", "agent_version", "push_agent", "boot_signers", "boot_options")
+	p.applySettings(h, table, "attest", "require_attestation", "agent_version", "push_agent", "boot_signers", "boot_options", "login_key")
 	p.checkBootSettings(h, table)
 	group := ""
 	if v, ok := table["group"]; ok {
@@ -119,6 +120,8 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		return h.Boot == BootWatch || h.Boot.Refuses(), "invalid value for boot", `use "monitor", "signed" or "enforce"`
 	case "boot_signers", "boot_options":
 		return h.parseBootSetting(key, v)
+	case "login_key":
+		return h.parseLoginKey(v)
 	case "ttl":
 		h.TTL = ParseDuration(text)
 		return ValidTTL(h.TTL), "invalid ttl", `use a duration from 5m to 2160h, such as "24h"`
@@ -141,6 +144,16 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		h.SSHSetting = On
 		return h.SSH.parse(text), fmt.Sprintf("invalid ssh address %q", text), `use "[user@]host[:port]", or false for a host without SSH`
 	}
+}
+
+func (h *Host) parseLoginKey(v value) (valid bool, message, hint string) {
+	text, _ := v.asString()
+	h.LoginKey = v.asSwitch()
+	h.LoginKeyValue = loginkey.Public(text)
+	if h.LoginKeyValue.Check() == nil {
+		h.LoginKey = On
+	}
+	return h.LoginKey != Unset, "invalid value for login_key", `use true, false, or the value that "omen-agent identity --login-key" prints on the host`
 }
 
 // ParseDuration parses a Go duration such as "12h", or days or weeks such as "7d" and "1w". It returns

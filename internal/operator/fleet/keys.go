@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/signedboot"
 )
@@ -64,6 +65,9 @@ var commonKeys = []keySpec{
 	{"require_attestation", "Takes a host's secrets, and all certificates but Keylime's, while Keylime does not attest it. `true` allows two hours without attestation. " +
 		"A duration of up to `90d` sets another limit. It applies only to hosts with `attest`. Default: unchanged (off for a new host).",
 		map[string]any{"anyOf": []any{boolSchema, durationSchema}}},
+	{"login_key", "`true` lets only root log in as the host, with a key that Omen reads over SSH. " +
+		"For a host without SSH, set the value from `omen-agent identity --login-key` in its table. Default: unchanged (off for a new host).",
+		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": loginkey.PublicPattern}}}},
 	{"agent_version", "The version of a Keylime agent whose executable Omen cannot examine, such as `\"0.2.10\"`. It applies only to hosts with `agent`. Default: detected.",
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},
 }

@@ -7,12 +7,14 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
-// checkUniqueness rejects conflicts between hosts: two hosts with the same TPM, previous name or
+// checkUniqueness rejects conflicts between hosts: two hosts with the same TPM, login key, previous name or
 // certificate name. Certificate names are compared by key usage rather than by program, because a
 // host could use a server certificate for apache to impersonate another host's nginx.
 func (p *parser) checkUniqueness() {
+	p.checkLoginKeysDiffer()
 	tpmOwners := map[attest.TPMID]string{}
 	claimOwners := map[Claim]string{}
 	previousNames := map[string]bool{}
@@ -40,6 +42,16 @@ func (p *parser) checkUniqueness() {
 				claimOwners[claim] = h.Name
 			}
 		}
+	}
+}
+
+func (p *parser) checkLoginKeysDiffer() {
+	owners := map[loginkey.Public]string{}
+	for _, h := range p.fleet.Hosts {
+		if owner, taken := owners[h.LoginKeyValue]; taken && h.LoginKeyValue != "" {
+			p.Add(h.LineOf("login_key"), `run "omen-agent identity --login-key" on each host, and put each value into the table of its host`, "host %s has the same login key as host %s", h.Name, owner)
+		}
+		owners[h.LoginKeyValue] = h.Name
 	}
 }
 

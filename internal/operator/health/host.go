@@ -36,6 +36,7 @@ func (c *checker) checkHost(h *host) {
 		c.add(Problem, StepLogin, h.Name, "%s lists no login role.", c.HostPath(h.Name)).
 			withHint("Without a fleet file, assign a role: " + termsafe.Command("bao", "write", c.HostPath(h.Name), "roles=ROLE")).withCommand(applyCommand)
 	}
+	c.checkLoginKey(h)
 	if state == condition.NeverLoggedIn {
 		c.noteFirstLogin(h)
 		return
@@ -69,6 +70,9 @@ func (h *host) enableHint() string {
 // checkRefusal adds a finding if the host's last login was rejected.
 func (c *checker) checkRefusal(h *host) {
 	if h.LastRefusal == nil || attest.Rule(h.LastRefusal.Rule) == attest.RuleUnattested { // checkRestriction reports that
+		return
+	}
+	if attest.Rule(h.LastRefusal.Rule) == attest.RuleLoginKey { // see checkLoginKey
 		return
 	}
 	f := c.add(Problem, StepLogin, h.Name, "The host's last login was refused %s ago by the rule %s (see %s).",
@@ -189,6 +193,7 @@ func (c *checker) checkAlarms(h *host) {
 		switch {
 		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
 		case h.IsRestricted() && followsFromRestriction(a.Kind):
+		case a.Kind == alarm.KindLoginKey: // see checkLoginKey
 		case a.Kind == alarm.KindRenewal:
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
 				withHint(renewHint).withHostCommand(renewCommand)

@@ -89,6 +89,9 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	}
 	h.writeBootPolicy(out)
 	h.writeAttestation(out)
+	if h.LoginKey {
+		fmt.Fprint(out, "login_key = true\n")
+	}
 	if len(h.Secrets) > 0 {
 		writeList(out, "secrets", h.Secrets)
 	}

@@ -36,6 +36,7 @@ type Host struct {
 	SignedBoot  *signedboot.Status // nil unless the host has a signed boot policy
 	Secrets     []string           // secrets that the host's policy allows it to read
 	Quarantine  bool               // whether the host may quarantine other hosts
+	LoginKey    bool               // whether OpenBao requires a login key
 	TTL         time.Duration
 
 	Attest           bool          // whether Omen manages the host's Keylime agent

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/signedboot"
 )
 
@@ -45,6 +46,8 @@ type Host struct {
 	BootExemptions []string `json:"boot_exemptions,omitempty"`
 
 	AllowUncertifiedEK bool `json:"allow_uncertified_ek,omitempty"` // the host may log in without an EK certificate
+
+	LoginKey *loginkey.Status `json:"login_key,omitempty"` // nil if no operator has recorded or removed a login key
 
 	// StateChange is nil if the state has never changed, or if the plugin does not record state
 	// changes.
@@ -127,6 +130,17 @@ func (c *Client) Host(name string) Host {
 		return Host{Name: name}
 	}
 	return c.decodeHost(name, c.Read(c.HostPath(name)))
+}
+
+// LoginKey reads the login key that is recorded under a name, even if no host has that name yet. It returns
+// nil if the plugin is too old for login keys.
+func (c *Client) LoginKey(name string) *loginkey.Status {
+	child := c.Child()
+	status := Get[*loginkey.Status](child, loginkey.Path(c.AuthPath, name))
+	if !isNotFound(child.Err(), msgUnsupportedPath) {
+		c.Fail(child.Err())
+	}
+	return status
 }
 
 // Hosts reads all hosts, sorted by name.

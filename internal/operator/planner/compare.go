@@ -26,6 +26,8 @@ type Options struct {
 	NamedHosts []string // hosts to connect to over SSH even if nothing differs
 	Version    string   // version of the omen-agent package to install, or ""
 
+	PackageLacksLoginKey bool // whether that package is too old for login keys
+
 	// TrustRoots lists the fingerprints of retired roots that hosts should trust again.
 	TrustRoots []string
 

@@ -35,6 +35,8 @@ type Diff struct {
 	UnenforcedBoots []string `json:"-"`
 
 	Migrations []Migration `json:"-"` // sorted by host
+
+	unrecordedLoginKeys []*Drift // see [Diff.CheckLoginKeys]
 }
 
 // HostDiff is the plan for one host: its Steps, and the arguments of their actions. The fields with JSON

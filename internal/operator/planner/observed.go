@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
 )
@@ -50,6 +51,10 @@ type Observed struct {
 	// mount accessor of the auth method, are read only if a host has require_attestation.
 	UnattestedPolicy, Accessor string
 
+	// LoginKeys and LoginKeysUnsupported are read for the hosts that [Observed.NeedsLoginKeyLookup] selects.
+	LoginKeys            map[string]loginkey.Public
+	LoginKeysUnsupported bool
+
 	// KnownRoots holds the fingerprints of the roots in all stored join documents.
 	KnownRoots []string
 
@@ -70,7 +75,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
 		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
 		RevokedCerts: map[string]bool{}, Keylime: keylimestatus.NewAttestations(nil),
-		EarlierRoles: map[string]*pkirole.Role{}, UnreadableRoles: map[string]error{},
+		EarlierRoles: map[string]*pkirole.Role{}, UnreadableRoles: map[string]error{}, LoginKeys: map[string]loginkey.Public{},
 	}
 }
 

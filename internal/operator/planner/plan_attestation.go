@@ -46,7 +46,7 @@ func (p *hostPlanner) planKeylime(v visit, grants grantPlan) {
 }
 
 // getsRecord reports whether OpenBao has a record of the host in the phase Attest.
-func (p *hostPlanner) getsRecord(v visit) bool { return !p.isNew || p.host.TPM != "" || v.connects }
+func (p *hostPlanner) getsRecord(v visit) bool { return p.hasRecordBeforeJoin() || v.connects }
 
 // planAttestation compares a host's "attest" key with its Keylime settings in OpenBao.
 func (p *hostPlanner) planAttestation(v visit, stored keylimestate.Record) {

@@ -193,7 +193,7 @@ func (p *hostPlanner) planBoot(v visit, boot *BootPlan) {
 }
 
 func (p *hostPlanner) planBootRequests(boot *BootPlan) {
-	if p.isNew && p.host.TPM == "" {
+	if !p.hasRecordBeforeJoin() {
 		return // ActivateBoot sends them, once the join has created the record
 	}
 	step := p.addStep(Withdraw, "store the boot settings", boot.Changes...)

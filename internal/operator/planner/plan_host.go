@@ -52,6 +52,7 @@ func (c *comparison) planHost(h *fleet.Host) *HostDiff {
 	boot := p.newBootPlan()
 	v := p.decideVisit(roles, boot, p.collectDrift(roles, grants))
 	p.planVisit(v, roles)
+	p.planLoginKey(v)
 	p.planPolicy(v, roles, grants)
 	p.planRename()
 	p.planHostRecord()
@@ -75,7 +76,7 @@ func (p *hostPlanner) summarize(v visit, roles *rolePlan) *HostDiff {
 		Rejoin: v.rejoin, Renewals: v.renewals, Upgrade: v.upgrade, SSHRequired: v.isRequired,
 		NegatedArgs: v.negatedArgs, JoinFlags: p.joinFlags(v), Successors: roles.newSuccessors, Handovers: p.handovers(roles),
 	}
-	if p.isNewMachine() {
+	if p.isNewMachine() && p.hasRecordBeforeJoin() {
 		d.TPM = p.host.TPM
 	}
 	if v.connects {

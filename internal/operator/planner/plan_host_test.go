@@ -80,6 +80,12 @@ func describeEffects(diff *Diff, err error) string {
 		}
 		lines = append(lines, fmt.Sprintf("ssh %s join=%t renew=%v remove=%v negate=%v upgrade=%t boot=%t required=%t",
 			d.Host, d.RunsJoin(), d.Renewals, removals, d.NegatedArgs, d.Upgrade != nil, d.Steps.Has(ActivateBoot), d.SSHRequired))
+		if d.Steps.Has(RecordLoginKey) {
+			lines = append(lines, readsKey)
+		}
+	}
+	if err := diff.CheckLoginKeys(); err != nil {
+		lines = append(lines, err.Error())
 	}
 	return cmp.Or(strings.Join(lines, "\n"), noEffect)
 }

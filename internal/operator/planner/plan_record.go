@@ -28,14 +28,26 @@ func hasNewTPM(h *fleet.Host, record openbao.Host) bool {
 	return h.TPM != "" && len(record.TPMIDs) > 0 && !slices.Contains(record.TPMIDs, h.TPM)
 }
 
+// hasRecordBeforeJoin reports whether OpenBao has a record of the host after the phase Grant. A listed TPM is not
+// enrolled while omen cannot get its login key.
+func (p *hostPlanner) hasRecordBeforeJoin() bool {
+	switch {
+	case !p.isNew:
+		return true
+	case p.forbidsSSH() && p.mustReadLoginKey():
+		return false
+	}
+	return p.host.TPM != ""
+}
+
 // planHostRecord creates or updates the host's record. Without a TPM ID, the join creates the record.
 func (p *hostPlanner) planHostRecord() {
 	switch {
 	case !p.isNew:
 		p.planLoginRoles()
-	case p.host.TPM != "":
+	case p.hasRecordBeforeJoin():
 		p.addStep(Grant, "enrol the TPM", p.observed.Enrol(p.host.Name, p.host.TPM))
-	case p.forbidsSSH():
+	case p.forbidsSSH() && !p.mustReadLoginKey():
 		p.warnf("%s has no TPM ID yet and must join: %s", p.host.Name, joinHint(p.host.JoinArgs()))
 	}
 }

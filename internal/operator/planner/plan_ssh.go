@@ -22,6 +22,8 @@ type visit struct {
 	renewals   []string // certificates to renew
 	repairs    []string // those of renewals whose services have failed
 	removals   []string // profiles whose certificates the join removes
+
+	readsLoginKey bool
 }
 
 // decideVisit decides whether omen connects to the host, and whether the host then joins, renews or
@@ -32,12 +34,13 @@ func (p *hostPlanner) decideVisit(roles *rolePlan, boot *BootPlan, drift *driftC
 		v.rejoin = p.gainsProgram(p.host, p.name) || switchesToUncertifiedTPM(p.host, p.record)
 	}
 	mayConnect := !drift.needsTrustRoot && p.usesSSH()
-	upgrade := p.decideUpgrade()
+	upgrade := p.withoutLockout(p.decideUpgrade())
 	p.recordVersionDrift(upgrade, mayConnect)
 	if !mayConnect {
 		return v
 	}
 	v.upgrade = upgrade
+	v.readsLoginKey = p.readsLoginKey()
 	if drift.needsJoin && !p.firstJoin && !p.isConfiguredByHand() {
 		v.rejoin = true
 	}
@@ -64,7 +67,7 @@ func (p *hostPlanner) usesSSH() bool {
 		return true
 	case p.record.IsBlocked(): // the host could not log in
 		return false
-	case p.host.TPM == "":
+	case p.host.TPM == "", p.mustReadLoginKey():
 		return true
 	case p.host.Uncertified: // such a TPM needs a setting on the host
 		return true
@@ -103,7 +106,7 @@ func (p *hostPlanner) runsJoin(v visit) bool {
 
 func (p *hostPlanner) requiresSSH(v visit) bool {
 	switch {
-	case p.isNamed:
+	case p.isNamed, v.readsLoginKey:
 		return true
 	case v.rejoin, p.host.Uncertified: // OpenBao knows the TPM, so the operator can join by hand
 		return false
@@ -113,7 +116,7 @@ func (p *hostPlanner) requiresSSH(v visit) bool {
 
 func (p *hostPlanner) hasReasonToConnect(v visit, boot *BootPlan) bool {
 	switch {
-	case p.isNamed:
+	case p.isNamed, v.readsLoginKey:
 		return true
 	case v.joins, len(v.renewals) > 0, v.upgrade != nil:
 		return true

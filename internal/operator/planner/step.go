@@ -25,7 +25,7 @@ const (
 	// Migrate updates what an earlier release has stored. It is the last early phase.
 	Migrate
 
-	// Prepare upgrades omen-agent, and checks that the machine is the right host.
+	// Prepare upgrades omen-agent, checks that the machine is the right host, and records its login key.
 	Prepare
 	// Grant writes the PKI roles, the policy and the host's record.
 	Grant
@@ -52,6 +52,7 @@ type Action int
 const (
 	NoAction        Action = iota
 	PrepareMachine         // check the namespace, install [HostDiff.Upgrade], and check the TPM
+	RecordLoginKey         // make the host create its login key, and then require that key
 	Join                   // run the join command, which also renews [HostDiff.Renewals]
 	Renew                  // renew [HostDiff.Renewals]
 	Report                 // make the host log in and report

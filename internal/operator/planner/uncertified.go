@@ -19,6 +19,9 @@ import (
 // If the host has this permission but the file does not list it, planUncertifiedTPM only warns. The
 // operator may have granted it with the bao CLI, and the host could not renew without it.
 func (p *hostPlanner) planUncertifiedTPM() {
+	if !p.hasRecordBeforeJoin() {
+		return
+	}
 	const class = string(attest.ClassUncertified)
 	path := p.observed.hostPath(p.host.Name)
 	allowed := p.record.AllowUncertifiedEK && !hasNewTPM(p.host, p.record) // replacing the TPM clears the permission

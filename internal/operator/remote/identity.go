@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 // Identity holds a host's claims about its TPM. The claims are unverified until the host logs in.
@@ -21,6 +22,8 @@ type Identity struct {
 	// CertificateMissing is true if the TPM stores no EK certificate and agent.toml does not set
 	// ek_certificate yet. The host cannot log in until [Client.SetEKCertificate] is called.
 	CertificateMissing bool `json:"certificate_missing"`
+
+	LoginKey loginkey.Public `json:"login_key"` // set only by [Client.EnsureLoginKey]
 }
 
 // Uncertified reports whether the host has an EK but no certificate for it.

@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/sysquery"
@@ -28,6 +29,8 @@ type Package struct {
 	format  string // "deb" or "rpm"
 	arch    string
 	digest  string // SHA-256 of the omen-agent binary; "" if Version is ""
+
+	LacksLoginKey bool // whether its omen-agent is known to be too old for login keys
 
 	canaryMu     sync.Mutex // held while the first host is upgraded
 	canaryPassed bool       // whether the first upgrade with this package succeeded
@@ -69,10 +72,10 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	switch {
 	case string(magic) == "!<arch>\n":
 		p.format = "deb"
-		query = packageCommand(ctx, file, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture}")
+		query = packageCommand(ctx, file, "dpkg-deb", "--show", "--showformat=${Package} ${Version} ${Architecture} ${Provides}")
 	case string(magic[:4]) == "\xed\xab\xee\xdb":
 		p.format = "rpm"
-		query = packageCommand(ctx, file, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}")
+		query = packageCommand(ctx, file, "rpm", "-qp", "--nosignature", "--qf", "%{NAME} %{VERSION}-%{RELEASE} %{ARCH}[ %{PROVIDENAME}]")
 	default:
 		return errhint.Errorf("use the .deb or .rpm of omen-agent", "%s is not a package", p.File)
 	}
@@ -81,8 +84,8 @@ func (p *Package) readMetadata(ctx context.Context) error {
 		// Without a version, the package can still be installed on hosts that lack omen-agent.
 		return nil
 	}
-	fields := strings.Fields(string(output))
-	if err == nil && len(fields) != 3 {
+	fields := strings.Fields(strings.ReplaceAll(string(output), ",", " "))
+	if err == nil && len(fields) < 3 {
 		err = fmt.Errorf("unexpected output %.100q", output)
 	}
 	if err != nil {
@@ -93,6 +96,7 @@ func (p *Package) readMetadata(ctx context.Context) error {
 	}
 	p.Version = fields[1]
 	p.arch = fields[2]
+	p.LacksLoginKey = !slices.Contains(fields[3:], loginkey.PackageCapability)
 	if revision := strings.LastIndex(p.Version, "-"); revision >= 0 {
 		p.Version = p.Version[:revision]
 	}

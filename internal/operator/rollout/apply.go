@@ -21,6 +21,7 @@ import (
 type AgentRunner interface {
 	User(ctx context.Context, host string) string
 	Identify(ctx context.Context, h *fleet.Host) (*remote.Identity, error)
+	EnsureLoginKey(ctx context.Context, h *fleet.Host) (*remote.Identity, error)
 	JoinedDocument(ctx context.Context, h *fleet.Host) ([]byte, error)
 	SetEKCertificate(ctx context.Context, h *fleet.Host, der []byte) error
 	Join(ctx context.Context, h *fleet.Host, line []string) (served []remote.InstalledCertificate, already bool, err error)
@@ -102,6 +103,9 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 			d.SSH = target.String()
 		}
 		step.Script = append(step.Script, termsafe.Line("# omen apply then runs the "+describeTask(d)+" on "+d.Host+" ("+d.SSH+")"))
+		if d.Steps.Has(planner.RecordLoginKey) {
+			step.Script = append(step.Script, "# these commands do not record the login key of "+d.Host+", which omen apply does first")
+		}
 		for _, retirement := range d.Steps.In(planner.Retire) {
 			step.Script = append(step.Script, termsafe.Line("# once that has worked: "+retirement.Sentence))
 		}

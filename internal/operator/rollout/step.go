@@ -33,6 +33,8 @@ func (a *applier) runLateSteps(bao *openbao.Client, d *planner.HostDiff, r *Resu
 			r.SSHError = err.Error()
 		case d.RunsJoin(), errors.Is(err, errOtherNamespace):
 			return err
+		case d.Steps.Has(planner.RecordLoginKey): // the host must gain nothing that is meant only for root
+			return err
 		default: // a host that needs no join picks up its grants by itself
 			prepareErr = err
 		}
@@ -68,6 +70,8 @@ func (a *applier) runAction(bao *openbao.Client, d *planner.HostDiff, action pla
 	switch action {
 	case planner.PrepareMachine:
 		return a.prepare(bao, h, d, r)
+	case planner.RecordLoginKey:
+		return a.recordLoginKey(bao, h, d, r)
 	case planner.Join, planner.Renew:
 		return a.join(bao, h, d, r)
 	case planner.Report:

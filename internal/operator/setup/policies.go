@@ -37,7 +37,7 @@ var onCallGrants = []grant{
 var statusGrants = []grant{
 	{"read list", "AUTH/hosts/detailed AUTH/join-document AUTH/tombstone PKI/roles/* PKI/certs/* sys/policies/detailed/acl", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/config AUTH/role/+ AUTH/tombstone/+ AUTH/verdict/+ PKI/issuer/+ sys/policies/acl/*", ""},
-	{"read", "AUTH/keylime kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
+	{"read", "AUTH/keylime AUTH/host/+/login-key kv/config kv/subkeys/hosts/* kv/subkeys/shared/*", ""},
 	{"update", "auth/token/renew-self", ""},
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }

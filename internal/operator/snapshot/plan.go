@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -67,6 +68,7 @@ func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *planner.Obser
 	r.fillCertificates(o)
 	r.fillSecrets(o, entries)
 	r.fillKeylime(o)
+	r.fillLoginKeys(o, entries)
 	if slices.ContainsFunc(entries, func(h *fleet.Host) bool { return h.Uncertified }) {
 		o.EKClasses = bao.LoginRole(o.Role).EKClasses
 	}
@@ -99,6 +101,16 @@ func (r *reader) fillBoots(o *planner.Observed, entries []*fleet.Host) {
 			}
 		}
 	}
+}
+
+// fillLoginKeys adds what the hosts' records do not show: a key that precedes its host, and an older plugin.
+func (r *reader) fillLoginKeys(o *planner.Observed, entries []*fleet.Host) {
+	entries = lists.Filter(entries, o.NeedsLoginKeyLookup)
+	statuses := openbao.ParallelMap(entries, func(h *fleet.Host) *loginkey.Status { return r.bao.LoginKey(h.Name) })
+	for i, status := range statuses {
+		o.LoginKeys[entries[i].Name] = status.RequiredKey()
+	}
+	o.LoginKeysUnsupported = slices.Contains(statuses, nil)
 }
 
 // fillCertificates adds the certificates that joined hosts report. [Host.Certificates] would not do,

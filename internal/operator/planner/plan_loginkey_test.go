@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package planner
+
+import (
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/loginkey"
+)
+
+const (
+	recordedKey = "ed25519-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+	otherKey    = "ed25519-bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb"
+
+	keyOn     = "login_key = true\n"
+	keyListed = "login_key = \"" + otherKey + "\"\n"
+	readsKey  = "record the login key"
+)
+
+func withLoginKey(in *planInput) { in.record.LoginKey = &loginkey.Status{Public: recordedKey} }
+
+func TestPlanOfLoginKey(t *testing.T) {
+	const removes, writes = "bao delete auth/tpm/host/a/login-key", "public_key=" + otherKey
+	const noSSH = "ssh = false\n"
+	tpm := "tpm = \"" + strings.Repeat("c", 64) + "\"\n"
+	withOldAgent := func(in *planInput) { in.record.Report.LoginKeys = false }
+	withAlarm := func(in *planInput) { in.record.Report.Alarms = []report.Alarm{{Kind: "login-key"}} }
+	planCases{
+		"off by default":        {change: withHostNamed, want: "ssh a", unwanted: readsKey},
+		"turned on":             {lines: keyOn, want: "required=true\n" + readsKey, unwanted: "join=true"},
+		"unchanged":             {lines: keyOn, change: withLoginKey, want: noEffect},
+		"another change":        {lines: keyOn + "trust = \"any name\"\n", change: withLoginKey, want: "ssh a", unwanted: readsKey},
+		"named":                 {lines: keyOn, change: withAll(withLoginKey, withHostNamed), want: readsKey},
+		"quarantined":           {lines: keyOn, change: func(in *planInput) { in.record.State = "quarantined" }, want: noEffect},
+		"no SSH":                {lines: keyOn + noSSH, want: "not in effect", unwanted: "ssh a"},
+		"value":                 {lines: keyListed, want: writes, unwanted: "ssh a"},
+		"changed value":         {lines: keyListed, change: withLoginKey, want: writes, unwanted: "ssh a"},
+		"false":                 {lines: "login_key = false\n", change: withLoginKey, want: removes, unwanted: "ssh a"},
+		"false after a restore": {lines: "login_key = false\n", change: withAlarm, want: removes},
+		"line deleted":          {change: withLoginKey, want: noEffect},
+		"pruned":                {change: withAll(withLoginKey, withPrune), want: removes},
+		"new TPM ID":            {lines: keyOn + tpm, change: withoutRecord, want: readsKey},
+		"new TPM ID, no SSH":    {lines: keyOn + tpm + noSSH, change: withoutRecord, want: "not in effect", unwanted: "tpm_ids"},
+		"old plugin":            {lines: keyOn, change: func(in *planInput) { in.LoginKeysUnsupported = true }, want: "needs a newer plugin"},
+		"old agent":             {lines: keyListed, change: withOldAgent, want: readsKey, unwanted: writes},
+		"old agent, no SSH":     {lines: keyListed + noSSH, change: withOldAgent, want: "too old", unwanted: writes},
+	}.run(t, func(in *planInput) { in.record.Report.LoginKeys = true })
+}
+
+func TestPackageCannotLockHostOut(t *testing.T) {
+	planCases{
+		"named":        {lines: keyOn, change: withHostNamed, want: "would lock a out"},
+		"line deleted": {change: withHostNamed, want: "would lock a out"},
+		"not named":    {lines: keyOn, want: noEffect},
+		"turned off":   {lines: "login_key = false\n", want: "upgrade=true"},
+	}.run(t, withLoginKey, func(in *planInput) {
+		in.Options.Version = "9.0.0"
+		in.PackageLacksLoginKey = true
+	})
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/util/errhint"
+)
+
+// recordLoginKey makes OpenBao require the key that the host has. The host has stored the key before it
+// responds, and reads the file at each login, so an interruption at any point locks nobody out.
+func (a *applier) recordLoginKey(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) error {
+	identity, err := a.Runner.EnsureLoginKey(bao.Context(), h)
+	if err != nil {
+		return err
+	}
+	if err := a.checkTPM(h, cmp.Or(d.PreviousName, h.Name), identity.TPM); err != nil {
+		return err
+	}
+	key := identity.LoginKey
+	if h.LoginKeyValue != "" && h.LoginKeyValue != key {
+		hint := fmt.Sprintf("if the host has lost its previous key, set this in its table, and apply again:\nlogin_key = %q", key)
+		return errhint.Errorf(hint, "%s does not have the login key that the fleet file lists", h.SSH)
+	}
+	previous := a.observed.LoginKeyOf(h)
+	if key == previous {
+		return nil
+	}
+	bao.Apply(a.observed.RequireLoginKey(h, key))
+	if err := bao.Err(); err != nil {
+		return err
+	}
+	if previous == "" {
+		r.Notes = append(r.Notes, "logins now need the login key "+key.Short())
+	} else {
+		r.Notes = append(r.Notes, "replaced the login key "+previous.Short()+" with "+key.Short())
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package loginkey defines the login key, with which a host signs its quotes. Every process in the group
+// tss can get a quote from the TPM, but only root can read the key. The key is useless without the TPM.
+//
+// Start with [Sign] and [Public.Verify]. file.go stores the key on the host.
+package loginkey
+
+import (
+	"crypto/ed25519"
+	"encoding/hex"
+	"errors"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// Public is a public login key, as fleet.toml and the API write it.
+type Public string
+
+const publicPrefix = "ed25519-"
+
+// PublicPattern is the syntax of a [Public].
+const PublicPattern = "^" + publicPrefix + "[0-9a-f]{64}$"
+
+var publicRegexp = regexp.MustCompile(PublicPattern)
+
+// PublicOf returns the public half of key.
+func PublicOf(key ed25519.PrivateKey) Public {
+	return Public(publicPrefix + hex.EncodeToString(key[ed25519.SeedSize:]))
+}
+
+// Check validates the syntax of p.
+func (p Public) Check() error {
+	if !publicRegexp.MatchString(string(p)) {
+		return errors.New("a login key is " + publicPrefix + " followed by 64 hex digits")
+	}
+	return nil
+}
+
+// Short abbreviates p for a plan.
+func (p Public) Short() string { return string(p[:min(len(p), len(publicPrefix)+8)]) + "…" }
+
+// Sign signs a quote. The quote binds the challenge, the server's address and the certificate keys, so the
+// signature is valid for one login.
+func Sign(key ed25519.PrivateKey, quote []byte) []byte { return ed25519.Sign(key, message(quote)) }
+
+// Verify reports whether signature is the result of [Sign] with p's private key.
+func (p Public) Verify(quote, signature []byte) bool {
+	key, err := hex.DecodeString(strings.TrimPrefix(string(p), publicPrefix))
+	if err != nil || len(key) != ed25519.PublicKeySize {
+		return false
+	}
+	return ed25519.Verify(key, message(quote), signature)
+}
+
+func message(quote []byte) []byte { return append([]byte("omen/1/login-key\x00"), quote...) }
+
+// The key and the values with which a token's metadata tells a host about its login key. A host that
+// stops getting either value knows that OpenBao has lost the record, or runs an older plugin.
+const (
+	Metadata  = "login_key"
+	Required  = "required"
+	TurnedOff = "off"
+)
+
+// PackageCapability is the name that a package provides if its omen-agent signs with a login key.
+const PackageCapability = "omen-agent-login-key"
+
+// Path returns the API path of a host's login key.
+func Path(authPath, host string) string { return authPath + "/host/" + host + "/login-key" }
+
+// Status is what OpenBao knows about a host's login key.
+type Status struct {
+	Public Public `json:"public_key"` // "" if OpenBao requires no key
+	// RefusedAt is when the host's TPM was last used without the key, if that was within a day.
+	RefusedAt time.Time `json:"refused_at,omitzero"`
+	UsedSince bool      `json:"used_since,omitempty"` // whether the host has logged in with the key after RefusedAt
+}
+
+// RequiredKey returns the key that OpenBao requires, or "". s may be nil.
+func (s *Status) RequiredKey() Public {
+	if s == nil {
+		return ""
+	}
+	return s.Public
+}

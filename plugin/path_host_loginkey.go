@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package plugin
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/openbao/openbao/sdk/v2/framework"
+	"github.com/openbao/openbao/sdk/v2/logical"
+
+	"funlab.casa/omen/internal/shared/loginkey"
+)
+
+func (b *backend) pathHostLoginKey() *framework.Path {
+	return &framework.Path{
+		Pattern:      hostPrefix + framework.GenericNameRegex("name") + "/login-key",
+		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "host-login-key"},
+		Fields: map[string]*framework.FieldSchema{
+			"name":       {Type: framework.TypeString, Description: "Name of the host. The host need not exist yet."},
+			"public_key": {Type: framework.TypeString, Required: true, Description: "Public login key, ed25519-<64 hex digits>."},
+		},
+		Operations: map[logical.Operation]framework.OperationHandler{
+			logical.ReadOperation: &framework.PathOperation{
+				Callback: readLoginKey, Summary: "Read the login key of a host.", ForwardPerformanceStandby: true,
+				Responses: okResponses(map[string]*framework.FieldSchema{
+					"public_key": {Type: framework.TypeString, Description: "Public login key. Empty if the host needs none."},
+				}),
+			},
+			logical.UpdateOperation: newWriteOperation(b.writeLoginKey, "Require a login key, or replace it."),
+			logical.DeleteOperation: newWriteOperation(b.deleteLoginKey, "Stop requiring a login key."),
+		},
+		HelpSynopsis:    loginKeySynopsis,
+		HelpDescription: loginKeyDescription,
+	}
+}
+
+func readLoginKey(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	record, err := load[loginKeyRecord](ctx, req.Storage, loginKeyPrefix+d.Get("name").(string))
+	if err != nil {
+		return nil, err
+	}
+	return &logical.Response{Data: map[string]any{"public_key": string(cmp.Or(record, new(loginKeyRecord)).Public)}}, nil
+}
+
+func (b *backend) writeLoginKey(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	key := loginkey.Public(d.Get("public_key").(string))
+	if err := key.Check(); err != nil {
+		return responseForWrite(userErrorf("public_key: %v", err))
+	}
+	return b.saveLoginKey(ctx, req.Storage, d.Get("name").(string), key)
+}
+
+// deleteLoginKey leaves an empty record, by which the host tells an operator's decision from a lost record.
+func (b *backend) deleteLoginKey(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
+	return b.saveLoginKey(ctx, req.Storage, d.Get("name").(string), "")
+}
+
+func (b *backend) saveLoginKey(ctx context.Context, storage logical.Storage, name string, key loginkey.Public) (*logical.Response, error) {
+	if err := validateHostName(name); err != nil {
+		return responseForWrite(err)
+	}
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return responseForWrite(b.transact(ctx, storage, func(s logical.Storage) error {
+		return save(ctx, s, loginKeyPrefix+name, loginKeyRecord{Public: key})
+	}))
+}
+
+const (
+	loginKeySynopsis    = "Require that a host signs its logins with a key that only root can read."
+	loginKeyDescription = `
+"omen-agent identity --login-key" creates the key on the host, and prints its public half. Once
+that is recorded here, the host's logins under every role must carry the key's signature.
+
+Record the key of a new host before you enrol its TPM. The key follows a rename, stays when
+the TPM is replaced, and is deleted with the host.
+`
+)

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package settings
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/loginkey"
+)
+
+func (h *host) loginKeyLine() string {
+	h.f.Helper()
+	return fmt.Sprintf("login_key = %q\n", regexp.MustCompile(`ed25519-\w+`).FindString(h.run(0, "omen-agent identity --login-key")))
+}
+
+func testLoginKeyWithoutSSH(f *fixture) {
+	f.initialize()
+	h := f.newBareHost()
+	h.configure("nginx", "")
+	join := strings.TrimSpace(f.runAsOperator(0, "omen join-command nginx")) + " --no-wait"
+	approve := fmt.Sprintf("echo %s | omen approve %s", attest.TPMID(h.tpmID()).Code(), h.Name)
+	table := h.fleetTable() + "ssh = false\n"
+
+	f.writeFleet(table + fmt.Sprintf("login_key = true\ntpm = %q\n", h.tpmID()))
+	for _, command := range []string{"omen apply --yes", approve} {
+		f.wantContains(f.runAsOperator(exitOther, command), "omen-agent identity --login-key")
+	}
+	f.wantContains(h.run(0, "! "+join), "waiting for an operator")
+
+	f.writeFleet(table + h.loginKeyLine())
+	f.runAsOperator(0, approve)
+	h.run(0, join)
+	h.wantOnlyRootAdmitted()
+
+	h.run(exitRefused, "rm "+loginkey.File+" && omen-agent login")
+	f.wantContains(f.apply(table+h.loginKeyLine()), "replace the login key")
+	h.wantOnlyRootAdmitted()
+}
+
+func testLoginKeyThroughHostsLife(f *fixture) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.fleetTable())
+
+	// The join fails and rolls back after the key was recorded.
+	f.writeFleet(h.fleetTable() + "login_key = true\ntls-client = {names = 'client." + h.FQDN() + "', files.owner = 'no-such-user'}\n")
+	f.wantContains(f.runAsOperator(0, "! omen apply --yes"), "no-such-user")
+	h.wantOnlyRootAdmitted()
+
+	const withOnCallToken = "BAO_TOKEN=$(bao token create -policy=omen-on-call -field=token) "
+	hostToken := strings.TrimSpace(h.run(0, "omen-agent login --print 2>/dev/null"))
+	for _, token := range []string{withOnCallToken, "BAO_TOKEN=" + hostToken + " "} {
+		for _, request := range []string{"bao delete ", "bao write -force "} {
+			f.wantContains(f.runAsOperator(2, token+request+loginkey.Path("auth/tpm", h.Name)), "permission denied")
+		}
+	}
+
+	f.apply(h.fleetTable()+"login_key = true\n", "--prune")
+	renamed := func(machine *host) string {
+		return fmt.Sprintf("[host.renamed]\nwas = %q\naddress = %q\nnginx = %q\n", h.Name, machine.IP, h.FQDN())
+	}
+	f.wantContains(f.apply(renamed(h)), "still needs its login key")
+	h.wantOnlyRootAdmitted()
+	f.wantContains(f.runAsOperator(0, "omen import -f imported.toml && cat imported.toml"), "login_key = true")
+
+	successor := f.newHost()
+	f.wantContains(f.runAsOperator(0, "omen replace-tpm --yes renamed "+successor.tpmID()), "keeps its login key")
+	f.wantContains(f.apply(renamed(successor), "renamed"), "replaced the login key")
+	successor.wantOnlyRootAdmitted()
+
+	f.runAsOperator(0, "omen remove --yes renamed && omen unban --yes renamed")
+	f.apply(renamed(successor) + "login_key = true\n")
+	successor.wantOnlyRootAdmitted()
+	f.apply(renamed(successor), "--prune")
+	successor.loginAsKeylime(0)
+}
