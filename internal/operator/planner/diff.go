@@ -66,6 +66,8 @@ type HostDiff struct {
 	// SSHRequired is true if failing to reach the host over SSH is an error. If it is false, omen
 	// prints the command to run on the host instead.
 	SSHRequired bool `json:"-"`
+	// CannotRenew is true if a quarantine or a restriction keeps the host from picking up new names.
+	CannotRenew bool `json:"-"`
 	// Handovers lists the names that the host must keep serving until their new hosts have succeeded.
 	Handovers []Handover `json:"-"`
 

@@ -76,6 +76,7 @@ func (p *hostPlanner) summarize(v visit, roles *rolePlan) *HostDiff {
 		Rejoin: v.rejoin, Renewals: v.renewals, Upgrade: v.upgrade, SSHRequired: v.isRequired,
 		NegatedArgs: v.negatedArgs, JoinFlags: p.joinFlags(v), Successors: roles.newSuccessors, Handovers: p.handovers(roles),
 	}
+	d.CannotRenew = p.record.IsBlocked() || p.staysRestricted()
 	if p.isNewMachine() && p.hasRecordBeforeJoin() {
 		d.TPM = p.host.TPM
 	}

@@ -143,7 +143,7 @@ func (a *applier) applyHost(bao *openbao.Client, d *planner.HostDiff, r *Result)
 	case d.New, d.Rejoin:
 		r.ManualJoinArgs = append(h.JoinArgs(), d.NegatedArgs...)
 	default:
-		r.RenewalPending = len(d.AddedNames) > 0
+		r.RenewalPending = len(d.AddedNames) > 0 && !d.CannotRenew
 	}
 	return nil
 }
