@@ -52,7 +52,7 @@ func (n *Node) retryJoinStanza(peer *Node) string {
 const retryJoinMarker = "  # others\n"
 
 // serverConfigTemplate shortens the autopilot's intervals, so that new nodes become voters quickly.
-// The benchmarks use it, so it has the settings that docs/production.md recommends.
+// The benchmarks use it, so it has the settings that the manual recommends.
 const serverConfigTemplate = `disable_mlock = true
 log_level     = "{level}"
 api_addr      = "https://127.0.0.1:{port}"

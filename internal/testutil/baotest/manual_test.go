@@ -18,10 +18,13 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// findInManual returns the first group of pattern in docs/production.md.
+// findInManual returns the first group of pattern in the pages that recommend settings for OpenBao.
 func findInManual(t *testing.T, pattern string) string {
 	t.Helper()
-	manual := must.Get(os.ReadFile("../../../docs/production.md"))(t)
+	var manual []byte
+	for _, page := range []string{"production.md", "plugin/plugin-installation.md", "reference/metrics.md"} {
+		manual = append(manual, must.Get(os.ReadFile("../../../docs/"+page))(t)...)
+	}
 	match := regexp.MustCompile(pattern).FindSubmatch(manual)
 	if match == nil {
 		t.Fatalf("the manual has no match for %s", pattern)
