@@ -23,7 +23,7 @@ const (
 	authMethodDocPath   = "../../docs/plugin/auth-method.md"
 	installationDocPath = "../../docs/plugin/plugin-installation.md"
 	pkiDocPath          = "../../docs/plugin/pki-roles.md"
-	trustedTPMsDocPath  = "../../docs/tpms.md#which-tpms-are-trusted"
+	trustedTPMsDocPath  = "../../docs/plugin/ek-certificates.md#change-the-trusted-cas"
 )
 
 // authMethodDoc runs the reference of the auth method. Its methods create the state that each

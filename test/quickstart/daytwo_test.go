@@ -30,6 +30,8 @@ func addProgram(bao, web4, web5 *debianHost) {
 	bao.t.Helper()
 	web4.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
 	web5.WriteFile("/etc/omen-agent/programs/shop.toml", shopProfile)
+	// Without "ssh = false", omen tries to connect to web5, and must cope with the failure.
+	bao.mustRun("sed -i '/^ssh *= false$/d' fleet.toml")
 	bao.mustRun(`sed -i -E 's/^\[host.(web[45])\]/&\nshop = "shop.\1.example.test"/' fleet.toml`)
 	command := bao.runAndMatch("10", "omen apply --yes --wait 1s", `^web4 .* shop .* installed but not verified`, `hint from the host: add these lines in a second server`, `! web4  shop is not using its certificate`,
 		`after 1s waiting for web4, web5 to report`, `! web5  shop has no certificate\n  hint: run this on the host: (omen-agent join .*)$`)

@@ -33,6 +33,7 @@ func TestRoutineOperationPages(t *testing.T) {
 		{"production", (*operatedFleet).checkProductionPage},
 		{"monitoring", (*operatedFleet).checkMonitoringPage},
 		{"roll-back", (*operatedFleet).checkRollBackPage},
+		{"revoke", (*operatedFleet).checkRevokePage},
 		{"outages", (*operatedFleet).checkOutagesPage},
 		{"uninstall", (*operatedFleet).checkUninstallPage},
 	})
@@ -159,6 +160,12 @@ func (f *operatedFleet) checkRollBackPage(t *testing.T) {
 	if got := f.web3.installedCertificate(); got != previous {
 		t.Errorf("after the rollback: got %s, want %s", got, previous)
 	}
+}
+
+func (f *operatedFleet) checkRevokePage(t *testing.T) {
+	serial := strings.TrimPrefix(f.web4.installedCertificate(), "serial=")
+	f.runHowTo(t, "docs/certificates.md#revoke-one-certificate", nil)
+	f.bao.runAndMatch("0", "bao read -field=certificate pki_int/cert/crl | openssl crl -noout -text", serial)
 }
 
 func (f *operatedFleet) checkOutagesPage(t *testing.T) {
