@@ -55,7 +55,7 @@ func (b *backend) pathKeylime() *framework.Path {
 					"unknown":     {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
 					"removals":    {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
 					"quarantines": {Type: framework.TypeMap, Description: "The limit on automatic quarantines: remaining, counted and suspended_until. On the first page only."},
-					"clock":       {Type: framework.TypeMap, Description: "The clock of require-attestation: stopped, and then the numbers of unattested and of all hosts. On the first page only."},
+					"clock":       {Type: framework.TypeMap, Description: "The clock of require-attestation: stopped, and then the numbers of unattested and of counted hosts, and up to ten names. On the first page only."},
 					"format":      {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
 					"next":        {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
 				}),

@@ -114,6 +114,9 @@ func (b *backend) applyRequirements(ctx context.Context, s logical.Storage, cont
 			return err
 		}
 	}
+	if err := b.saveAbsences(ctx, s, hosts, clock); err != nil {
+		return err
+	}
 	return b.transact(ctx, s, func(s logical.Storage) error { return save(ctx, s, keylimeClockKey, clock) })
 }
 
@@ -127,7 +130,7 @@ func (b *backend) listAllKeylimeHosts(ctx context.Context, s logical.Storage) ([
 
 // advance returns the clock after a successful poll.
 func (c *attestationClock) advance(hosts []keylimestate.Host, poll *keylimestate.Poll, now time.Time) *attestationClock {
-	next := &attestationClock{ClockStatus: clockStatus(hosts), Watched: c.Watched, At: now.UTC()}
+	next := &attestationClock{ClockStatus: c.statusFor(hosts), Watched: c.Watched, At: now.UTC()}
 	if next.Stopped || c.Stopped {
 		return next
 	}
@@ -137,27 +140,6 @@ func (c *attestationClock) advance(hosts []keylimestate.Host, poll *keylimestate
 	}
 	next.Watched += elapsed
 	return next
-}
-
-// clockStatus stops the clock if so many hosts are unattested that a bad policy or a faulty verifier
-// is the likely cause. It counts the active hosts that have joined, and that Omen adds to the verifier.
-func clockStatus(hosts []keylimestate.Host) keylimestate.ClockStatus {
-	var unattested, total int
-	var isRequired bool
-	for _, h := range hosts {
-		isRequired = isRequired || h.Requirement != nil
-		if h.Settings == nil || !h.Active || h.ProvenTPMID == "" {
-			continue
-		}
-		total++
-		if h.WhyUnattested() != "" {
-			unattested++
-		}
-	}
-	if isRequired && unattested > keylimestate.MaxUnattestedHosts && 2*unattested > total {
-		return keylimestate.ClockStatus{Stopped: true, Unattested: unattested, Hosts: total}
-	}
-	return keylimestate.ClockStatus{}
 }
 
 // changedCauses returns the new cause of each lapse that has changed, keyed by host name. The cause

@@ -184,7 +184,12 @@ func TestClockStopsWhileMostHostsAreUnattested(t *testing.T) {
 	for _, tc := range []struct {
 		hosts, unattested, disabled int
 		stops                       bool
-	}{{3, 3, 0, false}, {7, 4, 0, true}, {8, 4, 0, false}, {7, 4, 1, false}} {
+	}{ // the numbers include web0, which is restricted and so does not count
+		{hosts: 4, unattested: 4},
+		{hosts: 8, unattested: 5, stops: true},
+		{hosts: 9, unattested: 5},
+		{hosts: 8, unattested: 5, disabled: 1},
+	} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			f := newRequirementFixture(t, tc.hosts)
 			f.setState(keylimestate.Failing, 0)
@@ -205,6 +210,51 @@ func TestClockStopsWhileMostHostsAreUnattested(t *testing.T) {
 			f.setState(keylimestate.Attested, 2)
 			f.pollFor(11)
 			f.wantRestricted(1, true)
+		})
+	}
+}
+
+func TestHostsThatAreLongGoneDoNotStopClock(t *testing.T) {
+	for name, tc := range map[string]struct {
+		hasRequirement bool
+		minutes        int // for which three hosts have been gone when a fourth lapses
+		then           func(*requirementFixture)
+		stops          bool
+	}{
+		"restricted":         {hasRequirement: true, minutes: 11},
+		"not yet restricted": {hasRequirement: true, minutes: 10, stops: true},
+		"two hours":          {minutes: 121},
+		"under two hours":    {minutes: 120, stops: true},
+		"failover":           {minutes: 121, then: func(f *requirementFixture) { f.dropCache() }},
+		"outage":             {minutes: 1, stops: true, then: func(f *requirementFixture) { f.reportPolls(130, "cannot read the verifier") }},
+		"back in between": {minutes: 121, stops: true, then: func(f *requirementFixture) {
+			f.setState(keylimestate.Attested, 0, 1, 2)
+			f.pollFor(1)
+			f.setState(keylimestate.GivenUp, 0, 1, 2)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newRequirementFixture(t, 4)
+			for n := range 3 {
+				if !tc.hasRequirement {
+					f.mustRequest(logical.DeleteOperation, fmt.Sprintf("host/web%d/require-attestation", n), nil)
+				}
+				f.setState(keylimestate.GivenUp, n)
+			}
+			f.pollFor(tc.minutes)
+			if tc.then != nil {
+				tc.then(f)
+			}
+			f.setState(keylimestate.GivenUp, 3)
+			f.pollFor(11)
+			f.wantRestricted(3, !tc.stops)
+			if got := f.readKeylime(t).Clock.Describe(); tc.stops && !strings.Contains(got, "(web0, web1, web2, web3)") {
+				t.Errorf("got %q", got)
+			}
+
+			f.write("host/web0/quarantine", nil) // as the hint says
+			f.pollFor(11)
+			f.wantRestricted(3, true)
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // trackRestrictions derives the alarms about require_attestation from the records in OpenBao. A
@@ -17,7 +18,7 @@ func (p *poll) trackRestrictions() {
 	}
 	p.restrictionAlarms = nil
 	if p.fleet.Clock.IsStopped() {
-		const reason = `most hosts are unattested, so require_attestation restricts no further host; run "omen status"`
+		reason := p.fleet.Clock.Describe() + ". " + keylimestate.StoppedClockHint
 		p.restrictionAlarms = append(p.restrictionAlarms, agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Critical, Reason: reason})
 	}
 	var hosts []string

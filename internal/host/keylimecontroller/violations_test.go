@@ -44,9 +44,12 @@ func TestViolationIsConfirmedSoonerThanNextRegularPoll(t *testing.T) {
 func TestRestrictionsRaiseAlarmsOnController(t *testing.T) {
 	f := runScenario(t, "keeps-violations quarantine-off")
 	f.web().Requirement = &keylimestate.RequirementStatus{Cause: "given-up", Restricted: true}
-	f.stored.Clock.Stopped = true
+	f.stored.Clock = &keylimestate.ClockStatus{Stopped: true, Unattested: 4, Hosts: 5, Names: []string{"db", "mail"}}
 	f.poll()
 	if got := f.alarms; len(got) != 2 || got[0].Level != alarm.Critical || got[1].Kind != agent.AlarmRestriction || !strings.HasSuffix(got[1].Reason, "web (given-up)") {
-		t.Errorf("got %+v", got)
+		t.Fatalf("got %+v", got)
+	}
+	if got := f.alarms[0].Reason; !strings.Contains(got, "(db, mail and 2 more)") || !strings.Contains(got, "omen quarantine NAME") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -37,6 +37,10 @@ type Record struct {
 	// verifier says in the meantime. Use [Record.ProvenViolation] or [Record.OpenViolation] to read it.
 	Violation *Violation `json:"violation,omitempty"`
 
+	// UnattestedSince is the reading of the auth method's clock (see [ClockStatus]) at the first poll
+	// that found the host unattested. It is nil while the host is attested.
+	UnattestedSince *time.Duration `json:"unattested_since_ns,omitempty"`
+
 	// Server is set for a host that runs Keylime's verifier or registrar. No other host can
 	// quarantine it, because that would end the attestation of all hosts.
 	Server bool `json:"server,omitempty"`

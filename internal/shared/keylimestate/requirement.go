@@ -3,7 +3,9 @@
 package keylimestate
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -16,7 +18,7 @@ const (
 	RestrictionMetadata = "unattested"
 
 	// MaxUnattestedHosts is the threshold of an outage. The clock stops while more hosts than this
-	// number, and more than half of all hosts, are unattested.
+	// number, and more than half of the counted hosts, are unattested.
 	MaxUnattestedHosts = 3
 )
 
@@ -53,6 +55,25 @@ type ClockStatus struct {
 	Stopped    bool `json:"stopped,omitempty"`
 	Unattested int  `json:"unattested,omitempty"` // set only with Stopped
 	Hosts      int  `json:"hosts,omitempty"`      // set only with Stopped
+
+	// Names lists the first of the hosts that Unattested counts. An earlier auth method omits it.
+	Names []string `json:"names,omitempty"`
+}
+
+// StoppedClockHint is the advice for a stopped clock.
+const StoppedClockHint = `Look for a common cause, such as a wrong policy. If a machine was put away, run "omen quarantine NAME", and "omen enable NAME" before it returns.`
+
+// Describe returns a sentence, without a full stop, that says which hosts have stopped the clock.
+func (s *ClockStatus) Describe() string {
+	names := strings.Join(s.Names, ", ")
+	switch more := s.Unattested - len(s.Names); {
+	case names == "":
+	case more > 0:
+		names = fmt.Sprintf(" (%s and %d more)", names, more)
+	default:
+		names = " (" + names + ")"
+	}
+	return fmt.Sprintf("%d of %d hosts are unattested%s, so the clock of require_attestation has stopped, and no further host is restricted", s.Unattested, s.Hosts, names)
 }
 
 // IsStopped reports whether too many hosts are unattested. s may be nil.
