@@ -61,7 +61,7 @@ func (p *poll) mayAdd(h *hostState) bool {
 		// Re-add an agent that the verifier has given up on, instead of reactivating it. After a
 		// reactivation, the verifier keeps the severity of the old failure. It may then omit the
 		// revocation notice for a later policy violation.
-		return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryIntervalPolls*p.interval
+		return p.needsRecovery(h)
 	}
 	// Re-adding an agent clears its verdict, so it is allowed only if the agent has not failed. An
 	// unreachable pull agent may be re-added, because it passed its last attestation. That includes
@@ -69,6 +69,15 @@ func (p *poll) mayAdd(h *hostState) bool {
 	verdict := h.agent.Verdict
 	unreachable := !h.agent.Push && (verdict == probe.VerdictRetrying || verdict == probe.VerdictGivenUp)
 	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
+}
+
+// needsRecovery reports whether the verifier will not attest a host until the controller adds its agent
+// again, and whether that is due.
+func (p *poll) needsRecovery(h *hostState) bool {
+	if h.agent == nil || h.status.Cause == keylimestate.CausePowerLoss {
+		return true
+	}
+	return h.agent.Verdict == probe.VerdictGivenUp && time.Since(p.recoveredAt[h.status.UUID]) >= recoveryIntervalPolls*p.interval
 }
 
 // isIntendedForHost reports whether an unverified agent appears to belong to this host, for example
@@ -110,18 +119,18 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	if err != nil {
 		return err
 	}
-	manual, err := p.manualPolicies(ctx, h)
+	revision := h.Settings.Revision
+	manual, err := p.setNewPolicies(ctx, h, request)
+	if isHeldBack(err) && p.needsRecovery(h) && p.canKeepPolicy(h) {
+		revision = 0 // the settings are still to be applied
+		manual = h.binding.ManualPolicies
+		err = request.setPolicies(manual, h.status.Policy, h.Settings.IsPushMode())
+	}
 	if err != nil {
 		return err
 	}
-	if err := request.setPolicies(manual, h.Settings.Policy, h.Settings.IsPushMode()); err != nil {
-		return err
-	}
-	if err := p.rollout.admit(h, request.RuntimePolicyName); err != nil {
-		return err
-	}
 	id := r.identity()
-	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: h.Settings.Revision, ManualPolicies: manual}
+	binding := keylimestate.Binding{UUID: uuid, TPMID: id.tpm, AK: id.ak, Managed: true, Revision: revision, ManualPolicies: manual}
 	if !h.Settings.IsPushMode() {
 		binding.Address = probe.Address(request.IP, request.Port)
 	}
@@ -143,6 +152,19 @@ func (p *poll) add(ctx context.Context, h *hostState) error {
 	}
 	p.log.Info("added an agent to Keylime's verifier", "host", h.Name, "agent", uuid, "policy", request.RuntimePolicyName)
 	return nil
+}
+
+// setNewPolicies puts the policies for the host's current settings into request. It returns the manual
+// policies among them.
+func (p *poll) setNewPolicies(ctx context.Context, h *hostState, request *addRequest) (keylimestate.Policies, error) {
+	manual, err := p.manualPolicies(ctx, h)
+	if err != nil {
+		return manual, err
+	}
+	if err := request.setPolicies(manual, h.Settings.Policy, h.Settings.IsPushMode()); err != nil {
+		return manual, err
+	}
+	return manual, p.rollout.admit(h, request.RuntimePolicyName)
 }
 
 // submit sends the request to the verifier, after it has deleted the host's current agent.
@@ -188,7 +210,7 @@ func (p *poll) deleteBeforeReAdd(ctx context.Context, client *keylimeClient, h *
 	if err := client.deleteAgent(ctx, uuid, current); err != nil {
 		return err
 	}
-	h.status = keylimestate.Status{State: keylimestate.NotAdded, Agent: keylimestate.Agent{UUID: next.UUID}}
+	h.status = keylimestate.Status{State: keylimestate.NotAdded, Agent: keylimestate.Agent{UUID: next.UUID}, Findings: keylimestate.Findings{Policy: h.status.Policy}}
 	p.recordChange(uuid)
 	return nil
 }

@@ -117,6 +117,13 @@ var fleetSteps = map[string]fleetStep{
 	"empty-runtime-file":    func(f *testFleet) { f.RuntimePolicies["web"] = "{}" },
 	"boot-file":             func(f *testFleet) { f.BootPolicies["web"] = bootPolicy },
 	"copy-exists":           func(f *testFleet) { f.RuntimePolicies[runtimePolicyCopy] = runtimePolicy },
+	"old-policy": func(f *testFleet) {
+		f.RuntimePolicies["old"] = runtimePolicy
+		f.agent().Metadata = strings.Replace(f.agent().Metadata, "{", `{"policy": "old", `, 1)
+		f.agent().TPMPolicy = `{"mask": "0x400"}`
+		f.agent().RuntimePolicy = "old"
+	},
+	"old-policy-deleted": func(f *testFleet) { delete(f.RuntimePolicies, "old") },
 	"by-hand": func(f *testFleet) {
 		f.agent().Metadata = "{}"
 		f.web().Binding = nil
@@ -147,6 +154,7 @@ var fleetSteps = map[string]fleetStep{
 		f.machine.Register("db")
 	},
 	"db-no-marker":  func(f *testFleet) { f.Agents["db"].Metadata = "{}" },
+	"db-passes":     func(f *testFleet) { f.Agents["db"].Pass() },
 	"db-absent":     func(f *testFleet) { delete(f.Agents, "db") },
 	"db-takes-uuid": func(f *testFleet) { f.addHost("db").Register("web") },
 	"db-replaces-agent": func(f *testFleet) {

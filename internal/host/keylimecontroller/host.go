@@ -212,6 +212,10 @@ func (p *poll) observeAbsentAgent(h *hostState) {
 		h.status.Failing = h.Status.Failing
 		h.status.Violation = h.Status.Violation
 	}
+	// Remember the policy of an agent that the controller has deleted, and has yet to add again.
+	if h.needsAdd() && h.Binding != nil && h.Binding.Revision == 0 {
+		h.status.Policy = h.Status.Policy
+	}
 	switch {
 	case p.belongsToOtherTPM(h, h.status.UUID):
 		h.status.State = keylimestate.NotAdded

@@ -3,6 +3,7 @@
 package keylimecontroller
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -57,4 +58,22 @@ func (r *rollout) admit(h *hostState, policy string) error {
 	}
 	r.held[policy] = onTrialError(policy, h.Name)
 	return nil
+}
+
+// isHeldBack reports whether err means that a host has to wait for its new policy.
+func isHeldBack(err error) bool {
+	blocked, _ := errors.AsType[blockedError](err)
+	return blocked.cause == keylimestate.CauseRollout || blocked.cause == keylimestate.CauseNoPolicy
+}
+
+// canKeepPolicy reports whether the controller can add a host's agent with the runtime policy that it
+// had. An unknown policy must not turn into no policy.
+func (p *poll) canKeepPolicy(h *hostState) bool {
+	switch {
+	case h.binding == nil || !h.binding.Managed:
+		return false
+	case h.status.Policy != "":
+		return p.checkRuntimePolicy(h.status.Policy) == nil
+	}
+	return h.status.Checks == keylimestate.ChecksIdentity || h.status.Checks == keylimestate.ChecksBoot
 }

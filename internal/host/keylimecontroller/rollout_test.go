@@ -64,3 +64,39 @@ func TestRolloutHoldsOnlyHostsThatWouldChangePolicy(t *testing.T) {
 		}
 	}
 }
+
+func TestRebootedHostKeepsPolicyWhileNewPolicyIsHeldBack(t *testing.T) {
+	const held = "quarantine-off new-settings policy db-fails-policy "
+	for steps, want := range map[string]struct{ outcome, policy string }{
+		"old-policy":                                {outcome: "attested rollout", policy: "old"},
+		"old-policy retrying":                       {outcome: "unreachable rollout", policy: "old"},
+		"old-policy given-up":                       {outcome: "pending DELETE ADD", policy: "old"},
+		"old-policy given-up missing-policy":        {outcome: "pending DELETE ADD", policy: "old"},
+		"old-policy bad-quote reboot":               {outcome: "pending power-loss DELETE ADD", policy: "old"},
+		"old-policy given-up poll passes":           {outcome: "attested rollout DELETE ADD", policy: "old"},
+		"old-policy given-up poll given-up":         {outcome: "given-up rollout DELETE ADD", policy: "old"},
+		"old-policy given-up poll given-up restart": {outcome: "pending DELETE ADD DELETE ADD", policy: "old"},
+		"old-policy given-up poll passes db-passes": {outcome: "pending DELETE ADD DELETE ADD", policy: "base"},
+		"old-policy violation reset":                {outcome: "failing rollout violation", policy: "old"},
+		"old-policy given-up other-ak registers":    {outcome: "given-up new-ak", policy: "old"},
+		"old-policy given-up old-policy-deleted":    {outcome: "given-up rollout", policy: "old"},
+		"old-policy poll absent":                    {outcome: "not-added rollout"},
+		"given-up":                                  {outcome: "pending DELETE ADD"},
+		"given-up policies-unreadable":              {outcome: "given-up refused"},
+		"given-up uses-ima":                         {outcome: "given-up rollout"},
+		"given-up by-hand":                          {outcome: "given-up rollout"},
+
+		"old-policy given-up add-fails poll poll keylime-recovers restart": {outcome: "pending DELETE ADD ADD ADD", policy: "old"},
+	} {
+		t.Run(steps, func(t *testing.T) {
+			f := runScenario(t, held+steps)
+			var policy string
+			if a := f.agent(); a != nil {
+				policy = a.RuntimePolicy
+			}
+			if got := f.outcome(); got != want.outcome || policy != want.policy {
+				t.Errorf("got %q with the policy %q, want %+v\n%s", got, policy, want, &f.log)
+			}
+		})
+	}
+}

@@ -78,7 +78,7 @@ type Findings struct {
 	Violation bool `json:"violation,omitempty"`
 
 	Checks Checks `json:"checks,omitempty"` // what the verifier checks; empty if it does not have the agent
-	Policy string `json:"policy,omitempty"` // runtime policy that the verifier enforces, if its name is known
+	Policy string `json:"policy,omitempty"` // runtime policy of the agent, if its name is known; stays while the controller re-adds the agent
 	IMA    IMALog `json:"ima,omitempty"`    // set only for ChecksPrograms, once the log has been requested
 
 	// Drifted is set if the verifier's record is not the one that the controller last created, for
