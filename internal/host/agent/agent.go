@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/host/wallclock"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -54,6 +55,7 @@ type Agent struct {
 	pendingReport *atomic.Pointer[pendingReport]
 	onSwitch      func() // see OnSwitch
 	now           func() time.Time
+	uptime        func() time.Duration
 	log           *slog.Logger
 
 	// tpmLock serializes the use of the TPM within this process. A login holds the lock while it
@@ -87,7 +89,7 @@ func NewReadOnly(c *config.Config, root string, log *slog.Logger) (a *Agent, err
 	tpm.LookOnly = true
 	a = &Agent{
 		Hint: errhint.Of, config: c, tpm: tpm, installer: &install.Installer{Root: root, Log: log},
-		onSwitch: func() {}, now: time.Now, log: log, tpmLock: semaphore.NewWeighted(1), pendingReport: new(atomic.Pointer[pendingReport]),
+		onSwitch: func() {}, now: time.Now, uptime: wallclock.Uptime, log: log, tpmLock: semaphore.NewWeighted(1), pendingReport: new(atomic.Pointer[pendingReport]),
 	}
 	a.installer.Attestation = c.Keylime.Attestation()
 	a.installer.Sign = a.signInTPM

@@ -83,7 +83,7 @@ func (a *Agent) CheckIn(ctx context.Context) error {
 		err = errors.Join(err, resendErr)
 	}
 	if !IsRestricted(err) {
-		restrictionErr := checkRestriction(session)
+		restrictionErr := CheckRestriction(session)
 		err = errors.Join(err, restrictionErr)
 	}
 	return err

@@ -101,6 +101,9 @@ const invalidSignatureMessage = "request signature invalid"
 // signature last, after the policy, the role, the key type, the names and the CA's lifetime. If it
 // rejects only the signature, it would therefore have issued the certificate.
 func (d *dryRun) tryRequest(ctx context.Context, o *order) error {
+	if err := checkRestrictionFor(d.session, o.cert); err != nil {
+		return err
+	}
 	// Unlike resolveFromRole, ResolveNames does not write the state file of a read-only agent.
 	c, err := d.agent.ResolveNames(ctx, d.session, o.cert)
 	if err != nil {

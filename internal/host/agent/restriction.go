@@ -4,6 +4,7 @@ package agent
 
 import (
 	"errors"
+	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install/keylime"
@@ -37,34 +38,92 @@ func restrictionError(cause string) error {
 	return errhint.Errorf(RestrictionHint, "%w: %s", errRestricted, keylimestate.DescribeUnattested(cause))
 }
 
-// checkRestriction returns an error if the session's token is restricted.
-func checkRestriction(session *bao.Session) error {
+// CheckRestriction returns an error if the session's token is restricted.
+func CheckRestriction(session *bao.Session) error {
 	if cause := restrictionOf(session); cause != "" {
 		return restrictionError(cause)
 	}
 	return nil
 }
 
-// checkRestrictionFor returns an error if the session's token is restricted, and c is not needed to
-// become attested again.
+// IsWithheld reports whether OpenBao refuses c to a restricted host. It still issues what the host
+// needs to become attested again.
+func IsWithheld(c *config.Certificate) bool {
+	return c.Profile != keylime.Agent && c.Usage() != config.UsageRoot
+}
+
+// checkRestrictionFor returns an error if the session's token is restricted, and c is withheld.
 func checkRestrictionFor(session *bao.Session, c *config.Certificate) error {
-	if c.Profile == keylime.Agent || c.Usage() == config.UsageRoot {
+	if !IsWithheld(c) {
 		return nil
 	}
-	return checkRestriction(session)
+	return CheckRestriction(session)
 }
 
 // recordRestriction saves whether the session of a login with the host's own role is restricted.
 func (a *Agent) recordRestriction(session *bao.Session) {
-	cause := restrictionOf(session)
-	if a.tpm.LookOnly || cause == a.loadState().Restriction {
+	if a.tpm.LookOnly {
 		return
 	}
-	a.saveCheckInNews(func(saved *stateFile) { saved.Restriction = cause })
+	cause := restrictionOf(session)
+	if cause == "" {
+		a.secrets().CancelGracePeriod()
+	}
+	a.saveRestriction(cause)
+}
+
+func (a *Agent) saveRestriction(cause string) {
+	if cause != a.loadState().Restriction {
+		a.saveCheckInNews(func(saved *stateFile) { saved.Restriction = cause })
+	}
+}
+
+// handleLoginError applies a failed login to the secrets. A quarantine replaces a restriction as the
+// cause to show, because attestation does not end it.
+func (a *Agent) handleLoginError(err error) {
+	a.secrets().HandleLoginError(err)
+	if step.RuleOf(err) == attest.RuleHostDisabled {
+		a.saveRestriction("")
+	}
+}
+
+// restrictSecrets removes the secrets after a restricted login, unless the host may just have been
+// switched off.
+func (r *renewal) restrictSecrets(restriction error) {
+	r.secretsErr = step.Wrap(StepLogin, "", restriction)
+	manager := r.agent.secrets()
+	if restrictionOf(r.session) == keylimestate.UnattestedViolation {
+		manager.RevokeAll(restriction.Error())
+		return
+	}
+	if kept := manager.KeepOrRevoke(restriction.Error()); kept {
+		r.resealErr = r.secretsErr // the sealed copies keep their PCR policy
+	}
+}
+
+// SecretsKeptFor returns the time until a restricted host removes its secrets, or 0 if no removal is
+// scheduled.
+func (s *Status) SecretsKeptFor() (remaining time.Duration) {
+	for _, secret := range s.Secrets {
+		remaining = max(remaining, secret.KeptFor)
+	}
+	return remaining
 }
 
 func (s *State) raiseRestrictionAlarm() {
-	if s.Restriction != "" {
-		s.raise(AlarmRestriction, alarm.Warning, "", restrictionError(s.Restriction).Error())
+	if s.Restriction == "" {
+		return
 	}
+	reason := restrictionError(s.Restriction).Error()
+	if remaining := s.SecretsKeptFor(); remaining > 0 {
+		reason += "; its secrets will be deleted in " + alarm.FormatDuration(remaining)
+	}
+	s.raise(AlarmRestriction, alarm.Warning, "", reason)
+}
+
+// NeedsAttestation reports whether a restriction would keep the service of c from working, because c is
+// withheld and is missing or has expired.
+func (c Certificate) NeedsAttestation(now time.Time) bool {
+	isUnusable := c.Serial == "" || now.After(c.NotAfter)
+	return isUnusable && IsWithheld(c.Config)
 }

@@ -48,6 +48,9 @@ func TestRestrictedHostRequestsOnlyKeylimeCertificate(t *testing.T) {
 	if _, err := f.Renew(t.Context(), nil); !IsRestricted(err) || !IsRejected(err) {
 		t.Errorf("got %v", err)
 	}
+	if _, err := f.DryRun(t.Context(), nil); !IsRestricted(err) {
+		t.Errorf("the dry run ended with %v", err)
+	}
 	if slices.ContainsFunc(server.paths, func(path string) bool { return strings.Contains(path, "spire.nginx") }) {
 		t.Errorf("requests: %q", server.paths)
 	}

@@ -109,6 +109,8 @@ func (s *State) assessService(c *Certificate, f serviceFacts) {
 	case state == observed.Stopped:
 		kind = AlarmStopped
 		level = alarm.Info
+	case state.IsFault() && s.Restriction != "" && c.NeedsAttestation(s.Time):
+		reason = "its service has no valid certificate while this host is restricted"
 	}
 	if c.Serial != "" {
 		c.Observed = state

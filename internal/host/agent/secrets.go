@@ -20,7 +20,7 @@ import (
 func (a *Agent) secrets() *secrets.Manager {
 	return &secrets.Manager{
 		Agent: secretsAdapter{a}, Config: a.config, LoadConfig: a.LoadConfig,
-		Root: a.root(), StateDir: a.tpm.StateDir, Now: a.now, Log: a.log,
+		Root: a.root(), StateDir: a.tpm.StateDir, Now: a.now, Uptime: a.uptime, Log: a.log,
 	}
 }
 
@@ -115,7 +115,7 @@ func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.
 func (a *Agent) logInForSecrets(ctx context.Context) (*renewal, error) {
 	r := &renewal{agent: a, orders: a.throwawayOrders(), stopwatch: newStopwatch(nil)}
 	err := r.logInWithoutRenewing(ctx, a.config.OpenBao.Role, r.fetchSecrets)
-	a.secrets().HandleLoginError(err)
+	a.handleLoginError(err)
 	return r, err
 }
 
@@ -126,9 +126,8 @@ func (r *renewal) fetchSecrets(ctx context.Context) error {
 	if len(a.config.Secrets) == 0 {
 		return nil
 	}
-	if err := checkRestriction(r.session); err != nil {
-		a.secrets().RevokeAll(err.Error())
-		r.secretsErr = step.Wrap(StepLogin, "", err)
+	if err := CheckRestriction(r.session); err != nil {
+		r.restrictSecrets(err)
 		return nil //nolint:nilerr // the renewal of Keylime's certificate must continue
 	}
 	result := a.secrets().Sync(ctx, secrets.Login{
@@ -151,7 +150,7 @@ func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 		if len(a.config.Certificates) == 0 && !a.systemTrust().InUse() {
 			return nil, err
 		}
-		a.secrets().HandleLoginError(err)
+		a.handleLoginError(err)
 		a.log.Warn("cannot fetch secrets", "error", err)
 		r.resealErr = err
 	}
@@ -169,7 +168,7 @@ func (r *renewal) renewSecrets(ctx context.Context) (*Outcome, error) {
 // may still be waiting for the daemon to become ready.
 func (r *renewal) finishSecrets(ctx context.Context, outcome *Outcome, renewErr error) {
 	a := r.agent
-	a.secrets().HandleLoginError(renewErr)
+	a.handleLoginError(renewErr)
 	a.removeUnconfiguredSecrets(ctx)
 	if renewErr == nil {
 		a.onSwitch()
@@ -212,10 +211,11 @@ func (a *Agent) restoreSecrets(ctx context.Context, servicesStarted bool) (names
 	return names, step.Wrap(StepTPM, "", err)
 }
 
-// reconcileSecrets removes secrets that are no longer configured, and restores missing files. If a
+// reconcileSecrets removes secrets that are overdue or no longer configured, and restores missing files. If a
 // sealed copy cannot be unsealed, it fetches the secrets from OpenBao before services start. Each
 // process tries that fetch only once.
 func (a *Agent) reconcileSecrets(ctx context.Context) {
+	a.secrets().RevokeIfOverdue()
 	a.removeUnconfiguredSecrets(ctx)
 	names, err := a.restoreSecrets(ctx, true)
 	if len(names) > 0 {
@@ -231,11 +231,9 @@ func (a *Agent) reconcileSecrets(ctx context.Context) {
 	}
 }
 
-// addSecrets adds the status of the secrets to s, and raises an alarm for each secret that has
-// failed or has no files. A deleted secret raises an alarm too, because its service will fail at
-// the next start.
-func (a *Agent) addSecrets(s *State) {
-	s.Secrets = a.secrets().Status(s.saved.State)
+// raiseSecretAlarms raises an alarm for each secret that has failed or has no files. A deleted secret
+// raises an alarm too, because its service will fail at the next start.
+func (s *State) raiseSecretAlarms() {
 	for _, secret := range s.Secrets {
 		for _, failure := range secret.Failures() {
 			level := alarm.Warning
@@ -268,7 +266,8 @@ func (s *State) secretReportEntries() (entries []report.Secret) {
 // date.
 func (a *Agent) withCurrentSecrets(ctx context.Context, earlier *report.Report) *report.Report {
 	s := &State{Time: a.now(), Status: &Status{}, saved: a.loadState()}
-	a.addSecrets(s)
+	s.Secrets = a.secrets().Status(s.saved.State)
+	s.raiseSecretAlarms()
 	f := new(facts)
 	a.observeSecrets(ctx, f)
 	s.assessSecretServices(f)

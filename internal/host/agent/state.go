@@ -112,13 +112,12 @@ func (a *Agent) State() *State {
 		s.Warnings = append(s.Warnings, saved.Reported.Refused)
 	}
 	a.addUnsavedFailure(s)
+	s.Secrets = a.secrets().Status(saved.State)
 	s.raiseAlarms()
 	if a.isTenant() {
 		a.raiseKeylimeAlarms(s)
 	}
-	if len(a.config.Secrets) > 0 {
-		a.addSecrets(s)
-	}
+	s.raiseSecretAlarms()
 	a.raiseLoginKeyAlarms(s)
 	return s
 }

@@ -115,9 +115,9 @@ func (d *Daemon) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		next, soon := d.reconcile(ctx)
+		next, interval := d.reconcile(ctx)
 		if d.Clock.Now().Before(next) {
-			d.wait(ctx, next, soon)
+			d.wait(ctx, next, interval)
 			continue
 		}
 		d.attemptRenewal(ctx)
@@ -136,9 +136,9 @@ func (d *Daemon) load() error {
 	return nil
 }
 
-// reconcile runs one reconcile pass. It returns the time of the next renewal attempt, and whether
-// the next pass should follow sooner than usual.
-func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon bool) {
+// reconcile runs one reconcile pass. It returns the time of the next renewal attempt, and the
+// longest time until the next pass.
+func (d *Daemon) reconcile(ctx context.Context) (next time.Time, interval time.Duration) {
 	state, err := d.host.Reconcile(ctx)
 	now := d.Clock.Now()
 	earliestAttempt := now.Add(d.notBefore - d.Clock.Elapsed())
@@ -174,7 +174,19 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, recheckSoon boo
 	if d.OnReconcile != nil && next.After(now) && ctx.Err() == nil {
 		d.OnReconcile(state)
 	}
-	return next, state.RecheckSoon || err != nil
+	return next, intervalAfter(state, err)
+}
+
+// intervalAfter returns the longest time until the next reconcile pass, given the results of this pass.
+func intervalAfter(state *agent.State, err error) time.Duration {
+	interval := reconcileInterval
+	if state.RecheckSoon || err != nil {
+		interval = minAttemptInterval
+	}
+	if remaining := state.SecretsKeptFor(); remaining > 0 { // a pass removes the secrets
+		interval = min(interval, remaining)
+	}
+	return interval
 }
 
 // startupDelay returns how much longer to postpone a renewal that was already due when the daemon
@@ -192,14 +204,10 @@ func (d *Daemon) startupDelay() time.Duration {
 
 // wait blocks until next, or until the next reconcile pass is due. It returns early on a reload
 // signal, a message on d.Wake, d.CheckInNews or d.Installed, or a change of the wall clock.
-func (d *Daemon) wait(ctx context.Context, next time.Time, recheckSoon bool) {
+func (d *Daemon) wait(ctx context.Context, next time.Time, interval time.Duration) {
 	// The daemon is about to idle for minutes, so return the memory of the last pass or renewal to
 	// the OS.
 	debug.FreeOSMemory()
-	interval := reconcileInterval
-	if recheckSoon {
-		interval = minAttemptInterval
-	}
 	until := earliest(next, d.Clock.Now().Add(interval))
 	ctx, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -35,6 +36,9 @@ type fakeHost struct {
 	renewBy       time.Time                // time by which the server wants the next login
 	cooldownUntil time.Time
 	slack         time.Duration // slack of a regular renewal
+
+	keepSecretsUntil time.Duration   // as measured by Elapsed
+	passes           []time.Duration // times of the reconcile passes
 
 	superseded  bool
 	statusErr   error // error that Status returns
@@ -98,6 +102,10 @@ func (h *fakeHost) Reconcile(context.Context) (*agent.State, error) {
 	status, err := h.Status()
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.passes = append(h.passes, h.Elapsed())
+	if remaining := h.keepSecretsUntil - h.Elapsed(); remaining > 0 {
+		status.Secrets = []secrets.Status{{KeptFor: remaining}}
+	}
 	next := agent.Plan{At: status.Due(), Slack: h.slack}
 	if h.earlyCause != "" {
 		next = agent.Plan{At: h.cooldownUntil, Reasons: []agent.Reason{{Cause: h.earlyCause, Certificate: "verifier"}}}

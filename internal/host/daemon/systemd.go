@@ -93,7 +93,7 @@ type WallClock struct{}
 func (WallClock) Now() time.Time { return time.Now() }
 
 // Elapsed implements Clock with CLOCK_BOOTTIME, which includes time spent in suspend.
-func (WallClock) Elapsed() time.Duration { return readClock(unix.CLOCK_BOOTTIME) }
+func (WallClock) Elapsed() time.Duration { return wallclock.Uptime() }
 
 // WaitUntil implements Clock.
 func (WallClock) WaitUntil(ctx context.Context, t time.Time) error {

@@ -34,6 +34,7 @@ type Manager struct {
 	Root       string                         // root directory of the host's file system
 	StateDir   string
 	Now        func() time.Time
+	Uptime     func() time.Duration // time since the boot, including any suspend
 	Log        *slog.Logger
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"time"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/rundir"
@@ -37,6 +38,12 @@ type deliveryProgress struct {
 	// AccessOnly means that the pending change affects only the owner or mode of the files. Such a
 	// change matters only to a service that has failed.
 	AccessOnly bool `json:"access_only,omitempty"`
+
+	// AwaitsLogin means that the files were restored after a boot, and the host has not logged in since.
+	AwaitsLogin bool `json:"awaits_login,omitempty"`
+
+	// KeepUntil is the uptime at which the [GracePeriod] ends. It is zero unless that period has begun.
+	KeepUntil time.Duration `json:"keep_until,omitempty"`
 }
 
 func progressFileName(name string) string { return "." + name + ".json" }

@@ -25,8 +25,9 @@ import (
 // disabled after a quarantine, a removal or a TPM replacement.
 //
 // A host that is merely unknown to OpenBao keeps its secrets, because OpenBao may have been
-// restored from an older snapshot.
+// restored from an older snapshot. No failure extends the [GracePeriod].
 func (m *Manager) HandleLoginError(loginErr error) {
+	m.RevokeIfOverdue()
 	switch rule := step.RuleOf(loginErr); rule {
 	case attest.RuleHostDisabled:
 		m.RevokeAll("OpenBao refused this host: " + string(rule))

@@ -65,5 +65,8 @@ func (m *Manager) restoreSecret(ctx context.Context, copies *copyReader, secret 
 		return step.Wrap(step.Key, "", err)
 	}
 	err = m.writeFiles(value, m.copyDigest(value), servicesStarted || writtenBefore)
+	if err == nil && !writtenBefore {
+		err = m.updateProgress(secret.Name, func(p *deliveryProgress) { p.AwaitsLogin = true })
+	}
 	return step.Wrap(step.Install, "", err)
 }

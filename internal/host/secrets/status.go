@@ -46,6 +46,8 @@ type Status struct {
 	Sealed bool               `json:"not_unsealed,omitempty"` // whether the files have yet to be restored from the sealed copy
 	// Observed is set only by an assessment of the host.
 	Observed observed.State `json:"observed,omitempty"`
+	// KeptFor is what remains of the [GracePeriod], or 0 if that period is not running.
+	KeptFor time.Duration `json:"-"`
 	Record
 }
 
@@ -68,6 +70,7 @@ func (m *Manager) Status(state State) (statuses []Status) {
 	for _, secret := range m.Config.Secrets {
 		s := Status{Name: secret.Name, State: report.SecretAbsent, Dir: secret.Dir(), Keys: m.listFiles(&secret), Record: state.Secrets[secret.Name]}
 		s.Sealed = len(s.Keys) == 0 && m.needsRestore(secret)
+		s.KeptFor = m.remainingGrace(secret.Name)
 		switch {
 		case s.Service != nil || s.Failure != nil && !s.Transient:
 			s.State = report.SecretFailed
