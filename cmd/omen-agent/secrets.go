@@ -43,6 +43,8 @@ func formatSecret(s secrets.Status) string {
 		return "FAILED; " + files
 	case s.Observed.IsFault() || s.Observed == observed.Stopped:
 		return files + " (" + s.Observed.Label() + ")"
+	case s.KeptFor > 0:
+		return files + " (not updated while this host is restricted)"
 	}
 	return files
 }

@@ -19,9 +19,7 @@ import (
 // printStatus prints the output of "omen-agent status", with the most urgent information first.
 func printStatus(writer columnWriter, s *agent.Status, now time.Time) {
 	writer.writeLevel(s.Level)
-	for _, a := range s.Alarms {
-		writer.writeRow("", formatAlarm(a))
-	}
+	printAlarms(writer, s)
 	if s.Host != "" {
 		writer.writeRow("host", s.Host)
 	}
@@ -54,6 +52,25 @@ func printStatus(writer columnWriter, s *agent.Status, now time.Time) {
 		writer.writeRow("warning", warningText)
 	}
 	printLastFailure(writer, s)
+}
+
+// printAlarms prints the alarms by urgency. A restriction of this host comes first, because it causes
+// other alarms.
+func printAlarms(writer columnWriter, s *agent.Status) {
+	isCause := func(a agent.Alarm) bool { return s.Restriction != "" && a.Kind == agent.AlarmRestriction }
+	for _, a := range s.Alarms {
+		if isCause(a) {
+			writer.writeRow("", formatAlarm(a))
+		}
+	}
+	for _, a := range s.Alarms {
+		if !isCause(a) {
+			writer.writeRow("", formatAlarm(a))
+		}
+	}
+	if s.Restriction != "" {
+		writer.writeRow("hint", agent.RestrictionHint)
+	}
 }
 
 func formatReloadInProgress(r agent.Reloading, now time.Time) string {
@@ -124,7 +141,7 @@ func printLastFailure(writer columnWriter, s *agent.Status) {
 		return
 	}
 	writer.writeRow("last attempt", fmt.Sprintf("%s failed: %s", formatTime(s.LastAttempt), s.Failure.Message))
-	if s.Failure.Hint != "" {
+	if s.Failure.Hint != "" && s.Failure.Hint != agent.RestrictionHint { // printAlarms prints that hint while it applies
 		writer.writeRow("hint", strings.TrimSuffix(s.Failure.Hint, "."))
 	}
 }

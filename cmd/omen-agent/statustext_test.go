@@ -102,6 +102,18 @@ func TestStatusOutputMatchesGolden(t *testing.T) {
 	}
 }
 
+func TestStatusPutsRestrictionFirstWithOneHint(t *testing.T) {
+	s := &agent.Status{Record: agent.Record{Restriction: "given-up", Failure: &agent.Failure{Hint: agent.RestrictionHint}}}
+	s.AddAlarm(agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Reason: "consequence"})
+	s.AddAlarm(agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Warning, Reason: "cause"})
+	var text strings.Builder
+	printStatus(columnWriter{w: &text}, s, noon)
+	_, rest, _ := strings.Cut(text.String(), "cause")
+	if !strings.Contains(rest, "consequence") || strings.Count(rest, "hint") != 1 {
+		t.Errorf("got:\n%s", &text)
+	}
+}
+
 func checkGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", "status", name)

@@ -105,6 +105,7 @@ func (d Doctor) Examine(ctx context.Context) ([]Result, error) {
 	for _, c := range checks {
 		results = append(results, c.execute(ctx, env, results)...)
 	}
+	env.dropHintsOfConsequences(results)
 	return results, nil
 }
 

@@ -67,7 +67,10 @@ func (env *checkEnv) setupAlarms(ctx context.Context, state *agent.State) (alarm
 	}
 	for _, r := range results {
 		if needsAlarm(r, state) {
-			reason := strings.TrimPrefix(r.Subject+": "+r.Message, ": ") + "; " + r.Hint
+			reason := strings.TrimPrefix(r.Subject+": "+r.Message, ": ")
+			if state.Restriction == "" || !followsFromRestriction(r, state) {
+				reason += "; " + r.Hint
+			}
 			alarms = append(alarms, agent.Alarm{Kind: agent.AlarmSetup, Level: alarm.Warning, Reason: reason})
 		}
 	}

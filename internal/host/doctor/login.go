@@ -32,7 +32,7 @@ func loginChecks() []Check {
 		},
 		{
 			Name: "host-known", Area: AreaLogin, dependsOn: []string{"auth-mount"}, run: checkHostEnrolled,
-			Description: "This host is enrolled in OpenBao, and is not pending, disabled or quarantined.",
+			Description: "This host is enrolled in OpenBao, and is not pending, disabled, quarantined or restricted.",
 			Hint:        "approve or enable this host in OpenBao",
 		},
 		{
@@ -54,12 +54,17 @@ type loginResult struct {
 	session *bao.Session
 	tpmID   attest.TPMID
 	err     error
+
+	restriction error // set if the login has succeeded with a restricted token
 }
 
 // tryLogin logs in to OpenBao on the first call, and returns the cached result afterwards.
 func (env *checkEnv) tryLogin(ctx context.Context) loginResult {
 	return env.cachedLogin.get(func() (l loginResult) {
 		l.session, l.tpmID, l.err = env.agent.TryLogin(ctx)
+		if l.err == nil {
+			l.restriction = agent.CheckRestriction(l.session)
+		}
 		return l
 	})
 }
@@ -130,6 +135,8 @@ func checkHostEnrolled(ctx context.Context, env *checkEnv) []Result {
 		return problemResult(string(l.tpmID), env.Hint(l.err), "%s (%s)", message, l.rejectedBy())
 	}
 	switch {
+	case l.restriction != nil:
+		return problemResult(l.session.Host, agent.RestrictionHint, "%v", l.restriction)
 	case l.err != nil:
 		return notApplicable("the login failed at an earlier step")
 	case l.session.Metadata["boot"] == "":
@@ -153,6 +160,8 @@ func checkLogin(ctx context.Context, env *checkEnv) []Result {
 	}
 	l := env.tryLogin(ctx)
 	switch {
+	case l.restriction != nil:
+		return notApplicable("restricted (see host-known)")
 	case l.err == nil:
 		return okResult(l.session.Host, "the login succeeded, and its token (valid for %s) was discarded", l.session.TTL)
 	case isCoveredByEarlierCheck(l.rejectedBy()):

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
@@ -129,9 +130,9 @@ func checkSecretStatus(s secrets.Status) []Result {
 	switch {
 	case s.State == report.SecretFailed:
 		return problemResult(s.Name, failures[len(failures)-1].Hint, "%s", failures[len(failures)-1].Message)
-	case s.Refused:
+	case s.Refused && strings.HasSuffix(s.Missing, string(attest.RuleHostDisabled)):
 		return problemResult(s.Name, `if this host is disabled or quarantined, run "omen enable HOST" on the operator's machine. If it was removed, enrol it again`, "%s", s.AbsenceReason())
-	case s.Sealed:
+	case s.Refused, s.Sealed:
 		return problemResult(s.Name, "", "%s", s.AbsenceReason())
 	case len(failures) > 0:
 		return warningResult(s.Name, "", "%s", failures[0].Message)
