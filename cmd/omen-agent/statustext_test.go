@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/termtest"
 	"funlab.casa/omen/internal/util/termcolor"
@@ -106,10 +107,14 @@ func TestStatusPutsRestrictionFirstWithOneHint(t *testing.T) {
 	s := &agent.Status{Record: agent.Record{Restriction: "given-up", Failure: &agent.Failure{Hint: agent.RestrictionHint}}}
 	s.AddAlarm(agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Reason: "consequence"})
 	s.AddAlarm(agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Warning, Reason: "cause"})
+	expired := newTestCertificate("web", "web.service", noon.Add(-time.Hour))
+	expired.Config = &config.Certificate{Profile: config.General}
+	expired.Key.NotUnsealed = true
+	s.Certificates = []agent.Certificate{expired}
 	var text strings.Builder
 	printStatus(columnWriter{w: &text}, s, noon)
 	_, rest, _ := strings.Cut(text.String(), "cause")
-	if !strings.Contains(rest, "consequence") || strings.Count(rest, "hint") != 1 {
+	if !strings.Contains(rest, "consequence") || strings.Count(rest, "hint") != 1 || strings.Contains(rest, "unseal") {
 		t.Errorf("got:\n%s", &text)
 	}
 }

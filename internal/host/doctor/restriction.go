@@ -32,6 +32,10 @@ func followsFromRestriction(r Result, state *agent.State) bool {
 		return slices.ContainsFunc(state.Secrets, func(s secrets.Status) bool {
 			return s.Name == r.Subject && len(s.Keys) == 0 && s.Failure == nil
 		})
+	case "units":
+		return r.Status == Warning && slices.ContainsFunc(state.Certificates, func(c agent.Certificate) bool {
+			return c.Service == r.Subject && c.NeedsAttestation(state.Time)
+		})
 	case "sinks":
 		return slices.ContainsFunc(state.Sinks, func(s agent.SinkStatus) bool {
 			return s.File == r.Subject && s.Failure != nil && s.Failure.Rule == string(attest.RuleUnattested)

@@ -17,7 +17,7 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 	now := time.Now()
 	certificate := func(name, profile string, remaining time.Duration) agent.Certificate {
 		installed := install.Certificate{Name: name, Serial: "01", NotAfter: now.Add(remaining)}
-		return agent.Certificate{Certificate: installed, Config: &config.Certificate{Profile: profile}}
+		return agent.Certificate{Certificate: installed, Service: name + ".service", Config: &config.Certificate{Profile: profile}}
 	}
 	state := &agent.State{Time: now, Status: &agent.Status{
 		Record: agent.Record{Failure: &agent.Failure{Hint: agent.RestrictionHint}},
@@ -43,6 +43,8 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 		{check: "secrets", subject: "kept", keepsHint: true},
 		{check: "sinks", subject: "refused"},
 		{check: "sinks", subject: "other", keepsHint: true},
+		{check: "units", subject: "expired.service"},
+		{check: "units", subject: "valid.service", keepsHint: true},
 		{check: "disk", keepsHint: true},
 	} {
 		results := []Result{{Hint: agent.RestrictionHint}, {Check: tc.check, Subject: tc.subject, Status: Warning, Hint: "hint"}}
