@@ -19,9 +19,9 @@ import (
 
 const pluginDirHint = `on %s%s:
   install the package openbao-plugin-auth-tpm
+  if OpenBao runs in a container, mount /usr/lib/openbao/plugins into it
   add this line to the server's configuration (in /etc/openbao/ or /etc/openbao.d/):
     plugin_directory = "/usr/lib/openbao/plugins"
-  if OpenBao runs in a container, mount that directory into it at the same path
   systemctl restart openbao.service
 %sthen run "omen init" again`
 
