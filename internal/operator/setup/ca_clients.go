@@ -43,9 +43,16 @@ func (r *Rotation) noteOtherClients() {
 // new CA. That chain must not start with the new root, and has two CAs below the old root.
 func (a *authority) chainReachesOldRoot() bool { return !a.rootIsSigner() && pathLength(a.root) >= 2 }
 
-// foreignRoutes returns the paths of a mount's roles that omen did not create, and of its ACME server.
+// foreignRoutes returns the paths of a mount's roles that are not for omen-agent, and of its ACME server.
 func foreignRoutes(bao *openbao.Client, mount string) (paths []string) {
+	isEnrolled := map[string]bool{}
+	for _, h := range bao.Child().Hosts() { // before "omen init", there is no list
+		isEnrolled[h.Name] = true
+	}
 	for _, role := range allRoles(bao, mount) {
+		if isEnrolled[role.Host()] && !strings.Contains(role.Program(), ".") {
+			continue // the host's role, even if the operator wrote it
+		}
 		if !isNamedLikeHostRole(role) || !hasOmenLimits(role) {
 			paths = append(paths, role.Path())
 		}

@@ -156,14 +156,18 @@ func (r *Rotation) unswitchedCAs() []*authority {
 }
 
 // planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. A root's
-// mount that omen did not create waits for the last stage, because the site's clients may download
-// the old root and its CRL from there.
+// mount that omen did not create waits for the last stage if the CA has other clients, which may
+// download the old root and its CRL from there.
 func (r *Rotation) planDefaultIssuers(a *authority) {
 	if !a.hasSwitched() {
 		r.planChainOrder(a)
 		r.makeDefault(a.nextSigner(), "start issuing certificates from %q in %s")
 	}
-	if old := a.separateRootIssuer(); old != nil && !isForeignMount(visibleMounts(r.Bao), old.Mount) {
+	old := a.separateRootIssuer()
+	if old == nil {
+		return
+	}
+	if !isForeignMount(visibleMounts(r.Bao), old.Mount) || len(foreignRoutes(r.Bao, a.mount)) == 0 {
 		r.planDefaultRoot(a)
 	}
 }

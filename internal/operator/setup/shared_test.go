@@ -104,11 +104,18 @@ func TestRotationChangesSiteRootMountLast(t *testing.T) {
 	rotationCases{
 		"second stage": {want: startsIssuing, unwanted: "pki_root/config/issuers"},
 		"last stage":   {change: switchIntermediate, want: "pki_root/config/issuers default=next\n"},
+		"only a host's hand-written role": {want: "pki_root/config/issuers", unwanted: "other clients", change: func(f *rotationFixture) {
+			f.addHost(report.Report{})
+			f.addSiteRole("pki_int", "web.server", "default")
+		}},
 		"last stage with a role": {want: deletesSigner, unwanted: "pki_root/config/issuers", change: func(f *rotationFixture) {
 			switchIntermediate(f)
 			f.addSiteRole("pki_root", "lab", "default")
 		}},
-	}.run(t, announceNextRoot, func(f *rotationFixture) { f.mount("pki_root", "") })
+	}.run(t, announceNextRoot, func(f *rotationFixture) {
+		f.mount("pki_root", "")
+		f.addSiteRole("pki_int", "lab", "default")
+	})
 }
 
 func TestRotationReordersChainOfEarlierRelease(t *testing.T) {
