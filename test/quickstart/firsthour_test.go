@@ -30,13 +30,15 @@ func TestFirstHour(t *testing.T) {
 	bao := f.bao
 	web5 := startWebHost(t, f.tools, "web5", "")
 	web5.mustRun(installAgentCommand)
+	setup := page{path: existingOpenBaoGuide, sections: []string{"Use an existing OpenBao"}}
 	withSSH := page{
 		path:     "docs/getting-started.md#get-certificates-for-nginx",
-		sections: []string{"1. Add Omen to an existing OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"},
+		sections: []string{"1. Point nginx at the certificate", "2. List your hosts", "3. Apply the file"},
 	}
 	withoutSSH := page{path: "docs/add-hosts.md#add-hosts-by-hand", sections: []string{"Add a host without SSH"}, values: map[string]string{}}
 
 	start := time.Now()
+	f.run(t, setup)
 	f.run(t, withSSH)
 	roots := bao.mustRun("bao read -field=certificate pki_root/cert/ca")
 	wantServed(t, roots, "web3", "web3.example.test")
@@ -53,7 +55,7 @@ func TestFirstHour(t *testing.T) {
 	sshSteps := readSteps(t, f.tools.Module, withSSH)
 	approvalSteps := readSteps(t, f.tools.Module, withoutSSH)
 	checkMetrics(t, map[string]float64{
-		"first_host_commands":       sshSteps.countCommands("bao"),
+		"first_host_commands":       readSteps(t, f.tools.Module, setup).countCommands("bao") + sshSteps.countCommands("bao"),
 		"next_host_commands":        sshSteps.countCommands("web"),
 		"next_host_commands_no_ssh": approvalSteps.countCommands("") - 1, // "omen join-command" is needed only once for all hosts
 		"next_host_fleet_lines":     sshSteps.countLastHostLines(),

@@ -42,7 +42,7 @@ func startFleetFromSetupGuide(t *testing.T) *operatedFleet {
 
 	f := &pageFleet{tools: g.tools, bao: g.bao, web3: g.web, sshPublicKey: g.sshPublicKey}
 	f.web4 = f.startHost(t, "web4")
-	sections := []string{"2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"}
+	sections := []string{"1. Point nginx at the certificate", "2. List your hosts", "3. Apply the file"}
 	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: sections})
 	return &operatedFleet{f, g.secrets[0], g.secrets[1]}
 }

@@ -70,6 +70,7 @@ func startOperatedFleet(t *testing.T) *operatedFleet {
 	f.unsealKey, f.rootToken = f.bao.resetOpenBao(openbaoConfig)
 	f.bao.mustRun("bao operator unseal " + f.unsealKey)
 	f.bao.waitForMessage("bao login "+f.rootToken, "Success")
+	f.run(t, page{path: existingOpenBaoGuide})
 	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx"})
 	return f
 }

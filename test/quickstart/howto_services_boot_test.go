@@ -37,8 +37,9 @@ func TestBootGuides(t *testing.T) {
 	f := startHosts(t)
 	web3 := newMeasuredHost(t, f, f.web3)
 	web4 := newMeasuredHost(t, f, f.web4)
+	f.run(t, page{path: existingOpenBaoGuide})
 	// The sample in the guide's last step is from hosts without an event log.
-	sections := []string{"1. Add Omen to an existing OpenBao", "2. Point nginx at the certificate", "3. List your hosts", "4. Apply the file"}
+	sections := []string{"1. Point nginx at the certificate", "2. List your hosts", "3. Apply the file"}
 	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: sections})
 
 	followBootPolicyGuide(t, f, web3)

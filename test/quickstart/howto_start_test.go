@@ -41,7 +41,7 @@ func TestExistingCAAndVirtualMachineGuides(t *testing.T) {
 	f.run(t, page{path: "docs/cas.md#use-an-existing-ca", untrustedTPMs: true}, ca)
 
 	installSwtpmCA(ca)
-	nginx := readSteps(t, f.tools.Module, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: []string{"3. List your hosts"}})
+	nginx := readSteps(t, f.tools.Module, page{path: "docs/getting-started.md#get-certificates-for-nginx", sections: []string{"2. List your hosts"}})
 	f.bao.WriteFile("/root/fleet.toml", nginx.files["bao:fleet.toml"])
 	f.web3.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
 	f.web4.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)

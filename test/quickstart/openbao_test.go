@@ -137,7 +137,7 @@ func (g *openbaoGuide) filesWithSecrets() string {
 
 func TestOpenBaoGuide(t *testing.T) {
 	g := newOpenBaoGuide(t)
-	const promisedCommands = 9
+	const promisedCommands = 10
 	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 1; n != promisedCommands {
 		t.Errorf("omen init is command %d, but the guide promises %d", n, promisedCommands)
 	}

@@ -14,6 +14,8 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
+const existingOpenBaoGuide = "docs/getting-started.md#use-an-existing-openbao"
+
 // A pageFleet is the set of machines that the guides use.
 type pageFleet struct {
 	tools           testnet.Tools
@@ -41,6 +43,7 @@ func startHosts(t *testing.T) *pageFleet {
 func startFleet(t *testing.T) *pageFleet {
 	t.Helper()
 	f := startHosts(t)
+	f.run(t, page{path: existingOpenBaoGuide})
 	f.run(t, page{path: "docs/getting-started.md#get-certificates-for-nginx"})
 	return f
 }
