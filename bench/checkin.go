@@ -13,11 +13,12 @@ import (
 	"path/filepath"
 
 	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/testutil/releases"
 )
 
 // The release that check-ins are compared with, and the version that its plugin is built with.
 const (
-	releasedCommit  = "bc4543dd"
+	releasedCommit  = releases.Preview1
 	releasedVersion = "v0.3.0-dev.0"
 )
 

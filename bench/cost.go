@@ -9,10 +9,11 @@ import (
 	"path/filepath"
 
 	"funlab.casa/omen/bench/steady"
+	"funlab.casa/omen/internal/testutil/releases"
 )
 
 // uncachedListCommit is the release that the host list is compared with.
-const uncachedListCommit = "ae121921"
+const uncachedListCommit = releases.Preview2
 
 // buildUncachedPluginScript builds that release's plugin in the new directory $1, as version $2.
 const buildUncachedPluginScript = `export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false'

@@ -86,7 +86,7 @@ mv "$3"/noarch/*.rpm "$3/released.rpm"`,
 // pluginDir is the directory in which the packages install the plugin binaries.
 const pluginDir = "/usr/lib/openbao/plugins"
 
-// buildLegacyPackage builds a package that resembles the first release: it has no maintainer
+// buildLegacyPackage builds a package that resembles v0.2a: it has no maintainer
 // scripts, and its binary has no version in its name. The package also contains a file with a
 // version in its name, as later packages do.
 func (pm packageManager) buildLegacyPackage(t *testing.T) string {

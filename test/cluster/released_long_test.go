@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/releases"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -34,17 +35,17 @@ func releasedDeb(t *testing.T, commit string) string {
 }
 
 // TestUpgradeFromReleasedPlugin checks that hosts can log in after an upgrade from the packages of
-// the commits e329787 and 9b9d1d4. Both packages contain a plugin v0.2.0, but the binaries differ.
+// v0.2a and v0.2b. Both packages contain a plugin v0.2.0, but the binaries differ.
 // Installing one over the other therefore invalidates the registered checksum.
 func TestUpgradeFromReleasedPlugin(t *testing.T) {
 	for _, tc := range []struct {
 		name, registered, overwrittenBy string
 		repairFirst                     bool
 	}{
-		{name: "e329787", registered: "e329787"},
-		{name: "9b9d1d4", registered: "9b9d1d4"},
-		{name: "overwritten", registered: "e329787", overwrittenBy: "9b9d1d4"},
-		{name: "overwritten and repaired", registered: "e329787", overwrittenBy: "9b9d1d4", repairFirst: true},
+		{name: "v0.2a", registered: releases.V02a},
+		{name: "v0.2b", registered: releases.V02b},
+		{name: "overwritten", registered: releases.V02a, overwrittenBy: releases.V02b},
+		{name: "overwritten and repaired", registered: releases.V02a, overwrittenBy: releases.V02b, repairFirst: true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			cl := &testCluster{Cluster: startCluster(t, baotest.Config{Nodes: 1}), t: t, vendor: newTPMVendor(t)}

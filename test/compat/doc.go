@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package compat tests backward compatibility with the first release. State that the release stored
+// Package compat tests backward compatibility with v0.1. State that the release stored
 // must remain fully readable, and programs and scripts written for the release must keep working.
 // Start reading at TestFirstReleaseStateStillWorks.
 //

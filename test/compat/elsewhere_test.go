@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestReleasedGoAPICompiles checks that code written against the first release still compiles. Each
+// TestReleasedGoAPICompiles checks that code written against v0.1 still compiles. Each
 // compiler error points to a name that was removed or has changed its type.
 func TestReleasedGoAPICompiles(t *testing.T) {
 	if output, err := buildExternalModule(t, "./names"); err != nil {

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// expectedState holds the values that the first release read from the stored state.
+// expectedState holds the values that v0.1 read from the stored state.
 type expectedState struct {
 	Records map[string]any        // the auth method's records, keyed by path
 	Hosts   map[string]storedHost // keyed by host name

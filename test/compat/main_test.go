@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 	testnet.Main(m.Run)
 }
 
-// TestFirstReleaseStateStillWorks runs the current programs on the state that the first release
+// TestFirstReleaseStateStillWorks runs the current programs on the state that v0.1
 // stored. It also runs a program that was written for that release.
 func TestFirstReleaseStateStillWorks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)

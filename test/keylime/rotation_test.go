@@ -14,13 +14,14 @@ import (
 
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/releases"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
 	// oldReleaseCommit is the commit of v0.2.0, whose omen-agent does not support CA rotation.
-	oldReleaseCommit = "e329787"
+	oldReleaseCommit = releases.V02a
 	// caLifetime is long enough for two stages of the rotation on a busy machine.
 	caLifetime = 6 * time.Minute
 )

@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
+	"funlab.casa/omen/internal/testutil/releases"
 )
 
 // An operatedFleet is the fleet of docs/getting-started.md, together with the credentials that its
@@ -39,10 +40,10 @@ func TestRoutineOperationPages(t *testing.T) {
 	})
 }
 
-// TestUpgradePage upgrades a fleet from the last release, and downgrades it again.
+// TestUpgradePage upgrades a fleet from v0.2b, and downgrades it again.
 func TestUpgradePage(t *testing.T) {
-	f := newReleasedFleet(t, secondRelease)
-	f.bao.mustRun("ln -s " + secondRelease + " old")
+	f := newReleasedFleet(t, releases.V02b)
+	f.bao.mustRun("ln -s " + releases.V02b + " old")
 	module := must.Get(filepath.Abs("../.."))(t)
 	const path = "docs/upgrade.md#upgrade-omen"
 	const versions = "omen version && bao read -field=running_plugin_version sys/auth/tpm && ssh web3 omen-agent version"

@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/releases"
 )
 
 const (
@@ -54,7 +55,7 @@ func TestPushHostNeedsAttestation(t *testing.T) {
 
 func TestReleasedAgentRecoversFromRestriction(t *testing.T) {
 	s := newRequiringSite(t, pullFleet, debian.KeylimeAgentService)
-	build := exec.CommandContext(t.Context(), filepath.Join(s.tools.Module, "test/setup/released-packages.sh"), "ae121921")
+	build := exec.CommandContext(t.Context(), filepath.Join(s.tools.Module, "test/setup/released-packages.sh"), releases.Preview2)
 	packages := must.Get(filepath.Glob(strings.TrimSpace(string(must.Get(build.Output())(t))) + "/omen-agent_*.deb"))(t)
 	must.OK(t, exec.CommandContext(t.Context(), "cp", packages[0], filepath.Join(s.node.RootDir(), "root/released.deb")).Run())
 	s.node.mustRun("dpkg --install released.deb")

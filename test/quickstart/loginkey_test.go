@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/releases"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -19,7 +20,7 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 		guide      = "docs/secrets.md#let-only-root-log-in-as-a-host"
 		withoutKey = "unshare --mount sh -ec 'mount --bind /dev/null " + loginkey.File + "; omen-agent login'"
 	)
-	f := newReleasedFleet(t, fifthRelease)
+	f := newReleasedFleet(t, releases.Preview3)
 	follow := func(section string) {
 		t.Helper()
 		runPage(t, must.Get(testnet.FindTools())(t).Module, page{path: guide, sections: []string{section}}, f.bao, f.web)
@@ -45,7 +46,7 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 	}
 	wantProtected()
 	f.bao.runAndMatch("10", "omen status", "needs no repair")
-	f.bao.runAndMatch("2", "omen apply web3 --yes --package "+fifthRelease+"/omen-agent_*.deb", "would lock web3 out")
+	f.bao.runAndMatch("2", "omen apply web3 --yes --package "+releases.Preview3+"/omen-agent_*.deb", "would lock web3 out")
 	f.bao.mustRun("omen apply web3 --yes --package omen-agent_*.deb")
 	f.bao.mustRun("bao operator raft snapshot save first-key.snap")
 

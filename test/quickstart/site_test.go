@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/releases"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
@@ -56,12 +57,12 @@ openssl verify -CAfile chain.pem first.pem
 [ "$(curl -sS --cacert "$BAO_CACERT" "$BAO_ADDR/v1/pki/ca/pem")" = "$(cat site-root.pem)" ]`
 
 // startSite boots only the host bao, with the packages of the given releases in /root/COMMIT.
-func startSite(t *testing.T, releases ...string) *pageFleet {
+func startSite(t *testing.T, commits ...string) *pageFleet {
 	t.Helper()
 	runtime.LockOSThread() // the containers are killed when this thread exits
 	f := &pageFleet{tools: must.Get(testnet.FindTools())(t)}
 	var binds []string
-	for _, release := range releases {
+	for _, release := range commits {
 		build := exec.Command(filepath.Join(f.tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		binds = append(binds, strings.TrimSpace(string(must.Get(build.Output())(t)))+":/root/"+release)
@@ -146,20 +147,20 @@ func TestExistingClientOfOpenBaoKeepsWorking(t *testing.T) {
 	bao.runAndMatch("0", "bao read -field=expiry pki_int/config/crl", "^48h$")
 }
 
-// The first release cannot follow a rotation. All later releases put the new root before its cross certificate.
+// v0.2a cannot follow a rotation. All later releases put the new root before its cross certificate.
 func TestReleasedAgentsFollowReorderedChain(t *testing.T) {
-	f := startSite(t, secondRelease, thirdRelease, fourthRelease, fifthRelease)
+	f := startSite(t, releases.V02b, releases.Preview1, releases.Preview2, releases.Preview3)
 	bao := f.bao
 	bao.mustRun(siteScript)
 	bao.mustRun(installServerPackages + " && omen init --pki pki_int" + initFlags)
 	hosts := []*debianHost{
-		f.enrolWebHost(t, "web3", secondRelease), f.enrolWebHost(t, "web4", thirdRelease),
-		f.enrolWebHost(t, "web5", fourthRelease), f.enrolWebHost(t, "web6", fifthRelease),
+		f.enrolWebHost(t, "web3", releases.V02b), f.enrolWebHost(t, "web4", releases.Preview1),
+		f.enrolWebHost(t, "web5", releases.Preview2), f.enrolWebHost(t, "web6", releases.Preview3),
 	}
 	bao.runAndMatch("10", "omen audit", "That version may run on web3$")
 
 	t.Log("a released omen runs two stages, and this omen reorders the chain")
-	bao.mustRun("dpkg-deb -x " + fifthRelease + "/omen_*.deb released")
+	bao.mustRun("dpkg-deb -x " + releases.Preview3 + "/omen_*.deb released")
 	bao.runAndMatch("10", "released/usr/bin/omen ca replace --yes")
 	f.wantRenewal("Lab Intermediate", hosts...)
 	bao.runAndMatch("10", "released/usr/bin/omen ca replace --yes", "The new CAs are issuing")
@@ -188,7 +189,7 @@ BindPaths=/var/lib/openbao
 `
 
 func TestOpenBaoInContainer(t *testing.T) {
-	f := startSite(t, fifthRelease)
+	f := startSite(t, releases.Preview3)
 	bao := f.bao
 	bao.WriteFile("/etc/systemd/system/openbao.service.d/container.conf", containerDropIn)
 	bao.mustRun("useradd -r openbao && chown -R openbao /var/lib/openbao /etc/openbao && " +
@@ -197,10 +198,10 @@ func TestOpenBaoInContainer(t *testing.T) {
 	const copyHint = `copy (/usr/lib/openbao/plugins/\S+) into /openbao/plugins on https://bao.example.test:8200`
 	recipe := page{path: "docs/install.md#run-openbao-in-a-container"}
 
-	bao.mustRun("apt-get -qq install ./" + fifthRelease + "/openbao-plugin-auth-tpm_*.deb ./omen_*.deb")
+	bao.mustRun("apt-get -qq install ./" + releases.Preview3 + "/openbao-plugin-auth-tpm_*.deb ./omen_*.deb")
 	bao.mustRun("test -x " + bao.runAndMatch("1", "omen init"+initFlags, copyHint))
 	runPage(t, f.tools.Module, recipe, bao)
-	web := f.enrolWebHost(t, "web3", fifthRelease)
+	web := f.enrolWebHost(t, "web3", releases.Preview3)
 
 	bao.mustRun(installServerPackages)
 	version := strings.TrimPrefix(bao.mustRun("omen version"), "omen ")

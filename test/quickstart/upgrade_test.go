@@ -12,16 +12,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/releases"
 	"funlab.casa/omen/internal/testutil/testnet"
-)
-
-// The first two releases both report the version v0.2.0, but their binaries differ.
-const (
-	firstRelease  = "e329787"
-	secondRelease = "9b9d1d4"
-	thirdRelease  = "bc4543dd"
-	fourthRelease = "ae121921"
-	fifthRelease  = "7df3ca72"
 )
 
 // releasedFleet is a server and one host that were set up with the packages of a released commit.
@@ -37,7 +29,7 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	var binds []string
-	for _, release := range []string{firstRelease, secondRelease, thirdRelease, fourthRelease, fifthRelease} {
+	for _, release := range []string{releases.V02a, releases.V02b, releases.Preview1, releases.Preview2, releases.Preview3} {
 		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		dir, err := build.Output()
@@ -94,7 +86,7 @@ func (f releasedFleet) upgrade() {
 }
 
 func TestUpgradeFromReleasedPackages(t *testing.T) {
-	for _, commit := range []string{firstRelease, secondRelease} {
+	for _, commit := range []string{releases.V02a, releases.V02b} {
 		t.Run(commit, func(t *testing.T) { newReleasedFleet(t, commit).upgrade() })
 	}
 }
@@ -102,7 +94,7 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 // If a new agent considered the installed certificates outdated, a fleet-wide upgrade would renew
 // all certificates and reload all services at once.
 func TestAgentUpgradeRenewsNothing(t *testing.T) {
-	web := newReleasedFleet(t, secondRelease).web
+	web := newReleasedFleet(t, releases.V02b).web
 	const agentPID = "systemctl show --value --property=MainPID omen-agent.service"
 	before := web.nginxState()
 	oldPID := web.mustRun(agentPID)
@@ -122,11 +114,10 @@ func TestAgentUpgradeRenewsNothing(t *testing.T) {
 }
 
 // TestUpgradeRepairsOverwrittenPlugin covers a plugin binary that no longer matches the checksum
-// registered in OpenBao. That happens when the second release's package overwrites the first
-// release's binary.
+// registered in OpenBao. That happens when the package of v0.2b overwrites the binary of v0.2a.
 func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
-	f := newReleasedFleet(t, firstRelease)
-	f.install(secondRelease)
+	f := newReleasedFleet(t, releases.V02a)
+	f.install(releases.V02b)
 	f.bao.mustRun("apt-get -qq -y install ./omen_*.deb")
 	f.bao.runAndMatch("10", "omen audit", "does not match its registered checksum")
 	f.restartOpenBao()
@@ -137,9 +128,9 @@ func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 	f.web.mustRun("omen-agent login")
 
 	// The omen-agent packages of the two releases also have the same version.
-	const sameVersion = "omen apply --yes --package " + secondRelease + "/omen-agent_*.deb"
+	const sameVersion = "omen apply --yes --package " + releases.V02b + "/omen-agent_*.deb"
 	f.bao.runAndMatch("0", sameVersion, `^web3 +upgraded omen-agent v0.2.0 → 0.2.0`)
-	f.web.mustRun("omen-agent report") // the first release lacks this command
+	f.web.mustRun("omen-agent report") // v0.2a lacks this command
 	f.upgrade()
 }
 
@@ -152,7 +143,7 @@ func (h *debianHost) nginxState() string {
 }
 
 func TestUnchangedFleetFileRenewsNothing(t *testing.T) {
-	f := newReleasedFleet(t, thirdRelease)
+	f := newReleasedFleet(t, releases.Preview1)
 	before := f.web.nginxState()
 	f.install(".")
 	for _, command := range []string{"init", "apply", "apply web3", "apply --package omen-agent_*.deb", "apply --prune", "apply web3"} {
@@ -164,7 +155,7 @@ func TestUnchangedFleetFileRenewsNothing(t *testing.T) {
 }
 
 func TestUpgradeWithUnchangedFilePlansNothing(t *testing.T) {
-	f := newReleasedFleet(t, fifthRelease)
+	f := newReleasedFleet(t, releases.Preview3)
 	f.bao.WriteFile("/root/fleet.toml", `server = "https://bao.example.test:8200"
 [host.web3]
 ttl = "7d"
@@ -189,9 +180,9 @@ alarm.command = ["/bin/true"]
 	}
 }
 
-// The fourth release records its settings in comments, and ignores the order of names.
+// Preview 2 records its settings in comments, and ignores the order of names.
 func TestUpgradeKeepsSettingsAndCommonNames(t *testing.T) {
-	f := newReleasedFleet(t, fourthRelease)
+	f := newReleasedFleet(t, releases.Preview2)
 	const file = `server = "https://bao.example.test:8200"
 [host.web3]
 nginx = {names = "web3.example.test", service.action = "restart"}

@@ -137,7 +137,8 @@ func TestPackageNeverReplacesPluginBinary(t *testing.T) {
 func TestReleasedPluginBinaryIsKept(t *testing.T) {
 	const version = "v0.3.0-dev.20261226100000.720.g3be2e3f"
 	next := buildFakePackages(t, version, pluginPackage(version), "next")
-	for _, commit := range []string{"e329787", "9b9d1d4"} {
+	const v02a, v02b = "e329787", "9b9d1d4"
+	for _, commit := range []string{v02a, v02b} {
 		build := exec.Command(filepath.Join(repoRoot, "test/setup/released-packages.sh"), commit)
 		build.Stderr = t.Output()
 		released, err := build.Output()
@@ -145,7 +146,7 @@ func TestReleasedPluginBinaryIsKept(t *testing.T) {
 		t.Run(commit, func(t *testing.T) {
 			forEachManager(t, func(t *testing.T, s sandbox) {
 				dir := strings.TrimSpace(string(released))
-				if commit == "e329787" && s.name == "pacman" {
+				if commit == v02a && s.name == "pacman" {
 					// That commit has no Arch package, so its binary was installed by hand.
 					s.mustRun("dpkg-deb --fsys-tarfile " + onlyFile(t, dir, program.Plugin+"*.deb") + " | tar -x -C / ." + pluginDir)
 				} else {

@@ -23,11 +23,11 @@ func TestFingerprintMatchesFirstRelease(t *testing.T) {
 	k.Registrar = ""
 	k.Verifier = ""
 	k.Address = ""
-	k.Mode = "" // the first release did not have these four settings
+	k.Mode = "" // v0.1 did not have these four settings
 	for _, tc := range []struct {
 		name   string
 		config *config.Config
-		want   string // fingerprint computed by the first release
+		want   string // fingerprint computed by v0.1
 	}{
 		{"nothing", &config.Config{}, "5bc4e54e3af2dff7c757e50d90444a97614547496adb6eb14b6261a74453826a"},
 		{"a certificate", &config.Config{Certificates: []config.Certificate{{

@@ -102,7 +102,7 @@ func TestUnwritableStateFileCausesNoRenewalLoop(t *testing.T) {
 }
 
 // Each certificate stays due until it has been renewed with the new TPM. The test starts from a
-// state file of the first release, which did not record the AK.
+// state file of v0.1, which did not record the AK.
 func TestReplacedTPMMakesCertificatesDue(t *testing.T) {
 	testenv.Require(t, testenv.Swtpm())
 	tpms := tpmsim.StartN(t, 2)

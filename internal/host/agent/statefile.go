@@ -191,7 +191,7 @@ func (a *Agent) currentAppliedConfig() appliedConfig {
 func (a *Agent) loadAppliedConfig(saved *stateFile, current appliedConfig) {
 	h := &a.history
 	stored := *cmp.Or(saved.Applied, &current)
-	stored.AK = cmp.Or(stored.AK, current.AK) // the first release did not store the AK
+	stored.AK = cmp.Or(stored.AK, current.AK) // v0.1 did not store the AK
 	wanted := a.setFingerprints()
 	if stored.Configuration == current.Configuration {
 		saved.IssuedFor = wanted

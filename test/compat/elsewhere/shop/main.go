@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command shop is a program of another module that was written against the first release. It has
+// Command shop is a program of another module that was written against v0.1. It has
 // its own CA, and manages its web server's certificate with package install. On the machine on
 // which it runs, it installs a certificate, rolls back an open change, returns to an earlier
 // generation, and uninstalls. "shop serve" runs the web server.
