@@ -33,6 +33,6 @@ func TestInitSuggestsAutoUnseal(t *testing.T) {
 
 func TestRotationNamesRestrictionAsCause(t *testing.T) {
 	var out strings.Builder
-	printPendingHosts(&out, &setup.Rotation{Hosts: 1, LaggingHosts: []setup.LaggingHost{{Host: "web", State: "active", Restricted: true}}})
+	printPendingHosts(&out, &setup.Rotation{Hosts: 1, LaggingHosts: []setup.LaggingHost{{Host: "web", State: "active", Restricted: true}}}, nil)
 	baostub.CheckText(t, out.String(), "it is restricted", "omen-agent renew")
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/setup"
@@ -41,6 +42,8 @@ type caReplaceOutput struct {
 	Steps    []*plan.Step    `json:"steps"`
 	Finished bool            `json:"finished"`
 	Next     *setup.Rotation `json:"next,omitempty"`
+
+	file *fleet.Fleet // nil without a valid fleet file
 }
 
 // Run executes the next stage of the CA rotation, if its preconditions are met. It then prints what
@@ -63,6 +66,7 @@ func (c *caReplaceCommand) Run(s *session, bao *openbao.Client) error {
 			progress.Next = setup.ReplaceCA(bao, options)
 		}
 	}
+	progress.file, _ = s.readOptionalFleet("") // only a hint depends on the file
 	if err := showResultOrError(s, bao, progress, printRotationProgress); err != nil {
 		return err
 	}
@@ -74,7 +78,7 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	case progress.Finished:
 		termsafe.Fprintf(w, "The CAs are replaced. The rotation is finished, and hosts will remove the old roots within an hour.\n")
 	case len(rotation.LaggingHosts) > 0:
-		printPendingHosts(w, rotation)
+		printPendingHosts(w, rotation, progress.file)
 	case len(rotation.PinnedRoles) > 0:
 		termsafe.Fprintf(w, "The new CAs are issuing, except for the roles whose issuer_ref names an old CA. When their clients are ready for the new CA, run:\n")
 		for _, role := range rotation.PinnedRoles {
@@ -102,17 +106,19 @@ func printRestartWarning(w io.Writer) {
 	termsafe.Fprintf(w, "Before the last run, restart the programs that use the system trust store: they see the new root only after a restart.\n")
 }
 
-func printPendingHosts(w io.Writer, rotation *setup.Rotation) {
+func printPendingHosts(w io.Writer, rotation *setup.Rotation, file *fleet.Fleet) {
 	termsafe.Fprintf(w, "%d of %d hosts trust the new roots. Waiting for:\n", rotation.Hosts-len(rotation.LaggingHosts), rotation.Hosts)
 	for _, m := range rotation.LaggingHosts {
 		reason := "it picks up the new roots within an hour, or run \"omen-agent renew\" on it now"
-		switch {
+		switch entry := file.Find(m.Host); {
 		case m.State != openbao.StateActive:
 			reason = "it is " + m.State
 		case m.Restricted:
 			reason = "it is restricted by require_attestation, and cannot renew. For the cause, run: " + termsafe.Command("omen", "host", m.Host)
 		case m.ReportsNoRoots:
 			reason = "its omen-agent reports no roots. Upgrade omen-agent or, if the host runs Keylime's push agent, set push_agent = true in fleet.toml"
+		case entry != nil && entry.MayConnect():
+			reason = `it picks up the new roots within an hour, or run "` + termsafe.Command("omen", "renew", m.Host) + `" now`
 		}
 		termsafe.Fprintf(w, "  %s\tlast seen %s\t%s\n", m.Host, formatAgo(m.LastSeen, time.Now()), reason)
 	}

@@ -180,12 +180,13 @@ func chooseBootVerdict(bao *openbao.Client, h openbao.Host, boots []*openbao.Boo
 // verdictHint returns a hint that explains how to get a host's boot evaluated for the first time.
 // The hint never suggests weakening an enforced check.
 func verdictHint(bao *openbao.Client, h openbao.Host) string {
+	logIn := `make the host log in: run "` + termsafe.Command("omen", "renew", h.Name) + `", or "omen-agent renew" on a host without SSH`
 	for _, role := range h.Roles {
 		if path := bao.AuthPath + "/role/" + role; bao.Read(path)["secure_boot"] == "off" {
-			return "turn on a boot check (" + termsafe.Command("bao", "write", path, "secure_boot=monitor") + `), then run "omen-agent renew" on the host`
+			return "turn on a boot check (" + termsafe.Command("bao", "write", path, "secure_boot=monitor") + "), then " + logIn
 		}
 	}
-	return `run "omen-agent renew" on the host, so that it logs in`
+	return logIn
 }
 
 // chooseBaseline returns the requested baseline, or the role's only baseline if requested is empty.
