@@ -164,6 +164,9 @@ func (r *Rotation) planRoot(a *authority, permitted []string) {
 		if !lists.SameSet(permitted, oldRoot.PermittedDNSDomains) {
 			r.Notes = append(r.Notes, permanentLimitNote)
 		}
+		if len(permitted) > 0 { // Erlang rejects a chain in which two CAs have name constraints
+			r.Notef("after the second run, Erlang clients must trust only the new root")
+		}
 	}
 	r.Add(description).Action = func(bao *openbao.Client) error {
 		created := bao.Apply(openbao.Write(mount+"/root/rotate/internal", fields))
