@@ -88,6 +88,9 @@ func (p *hostPlanner) postponeWildcards(cert fleet.Certificate) []string {
 	const hint = `upgrade the plugin, upgrade omen-agent with "omen apply --package FILE", and then run "omen apply" again`
 	replaced := lists.Filter(current, func(name string) bool { return coversName(added, name) })
 	names := lists.Union(lists.Subtract(cert.Names, added...), replaced...)
+	if len(names) == 0 && !p.options.Prune { // the role keeps these names anyway
+		names = current
+	}
 	if len(names) == 0 { // the host could not renew a certificate without names either
 		p.warnf("%s: %s. To get that certificate, %s", p.host.Name, problem, hint)
 		return cert.Names

@@ -113,6 +113,21 @@ func TestNewWildcardWaitsForCurrentAgent(t *testing.T) {
 	}
 }
 
+func TestLoneWildcardDoesNotStopOldAgent(t *testing.T) {
+	o := observedAfter(t, strings.Replace(proxyTable, appsWildcard, "old.example.test", 1))
+	record := o.Hosts["proxy"]
+	record.AKName = "00"
+	o.Hosts["proxy"] = record
+	file := parseTables(t, proxyTable)
+	file.Hosts[0].Programs[0].Names = []string{appsWildcard}
+	for _, change := range mustCompare(t, file, o, Options{}).Changes() {
+		o.applyChange(change)
+	}
+	if names := o.Roles[proxyRole].Domains; slices.Contains(names, appsWildcard) {
+		t.Errorf("the role has %q", names)
+	}
+}
+
 func TestSharedWildcardNeedsAllRoles(t *testing.T) {
 	f := must.Get(fleet.Parse("fleet.toml", []byte(serverLine+"\nshared = [\""+appsWildcard+"\"]\n[host.a]\nnginx = [\""+appsWildcard+"\"]\n")))(t)
 	if !newEmptyObserved().GrantsNewClaim(f) {
