@@ -70,7 +70,6 @@ func (p *hostPlanner) readsLoginKey() bool {
 	return p.mustReadLoginKey() || p.isNamed && p.wantsLoginKey()
 }
 
-
 // planLoginKey records, replaces or removes the host's login key.
 func (p *hostPlanner) planLoginKey(v visit) {
 	h := p.host
