@@ -44,7 +44,8 @@ func TestKeylimeHostGuides(t *testing.T) {
 
 	workstation := e.addNodeWithoutOmen("node3").forTest(t)
 	workstation.name = "admin"
-	e.runPage(n, page{path: "docs/keylime.md#run-keylime_tenant"}, workstation)
+	e.runPage(n, page{path: "docs/keylime.md#run-keylime_tenant"})
+	e.runPage(n, page{path: "docs/reference/keylime.md#run-keylime_tenant-on-a-workstation"}, workstation)
 	workstation.expect(0, "keylime_tenant -c cvlist", uuid)
 	const curlCommand = "cd /etc/keylime/certs && curl --silent --cacert ca.crt --cert tenant.crt --key tenant.key "
 	workstation.expect(0, curlCommand+"https://"+hostAddress(n.name)+":9002/version", `"code": ?200`)
