@@ -3,12 +3,10 @@
 package health
 
 import (
-	"fmt"
-	"strings"
-
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // checkRestriction adds one finding for a restriction and its cause. The other checks omit its consequences.
@@ -70,24 +68,5 @@ func (c *checker) checkAttestationClock() {
 	if c.Keylime == nil || !c.Keylime.Clock.IsStopped() {
 		return
 	}
-	c.addGlobalFinding(Problem, StepKeylime, nil, "The clock of require_attestation has stopped, so no further host is restricted. Too many hosts are unattested: %s.", c.listUnattestedHosts()).
-		withHint("Quarantine or remove the machines that were put away. Otherwise, look for a common cause, such as a wrong policy. The clock then runs again by itself.")
-}
-
-// listUnattestedHosts names the first hosts that are unattested, and neither blocked nor restricted.
-func (c *checker) listUnattestedHosts() string {
-	var names []string
-	for _, h := range c.Keylime.Hosts {
-		switch {
-		case h.Settings == nil, h.ProvenTPMID == "":
-		case !h.Active, h.Requirement.IsRestricted():
-		case h.WhyUnattested() != "":
-			names = append(names, h.Name)
-		}
-	}
-	const maxNames = 10
-	if len(names) > maxNames {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
-	}
-	return strings.Join(names, ", ")
+	c.addGlobalFinding(Problem, StepKeylime, nil, "%s.", c.Keylime.Clock.Describe()).withHint(keylimestate.StoppedClockHint)
 }
