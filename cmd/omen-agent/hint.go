@@ -4,6 +4,7 @@ package main
 
 import (
 	"errors"
+	"io/fs"
 	"strings"
 
 	"funlab.casa/omen/attest"
@@ -123,6 +124,8 @@ func tpmHint(err error) string {
 			"Nothing is lost. Try again when the boot or the update has finished"
 	case errors.Is(err, host.ErrPCRChanged):
 		return "a PCR that OpenBao requests changed during the login; try again. If this happens again, check whether pcrs in the role lists PCR 10, which IMA keeps extending"
+	case errors.Is(err, host.ErrEventLog) && errors.Is(err, fs.ErrPermission):
+		return "run omen-agent as root"
 	case errors.Is(err, host.ErrEventLog):
 		return "mount securityfs. If this firmware provides no event log, set event_log = \"none\" in [tpm]"
 	default:

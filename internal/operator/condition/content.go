@@ -58,7 +58,7 @@ func subtractNames(names, excluded []string) []string {
 const LifetimeTolerance = 5 * time.Minute
 
 // LifetimeHint is the hint for a certificate whose lifetime is still outdated after a renewal.
-const LifetimeHint = "If a renewal does not change the lifetime, remove ttl from the host's agent.toml, or upgrade omen-agent if it is v0.2."
+const LifetimeHint = "If a renewal does not change the lifetime, remove ttl from the host's agent.toml."
 
 // isLifetimeOutdated reports whether a certificate was issued before its host picked up the desired
 // lifetime. A lifetime that is too long is always outdated. A lifetime that is too short is
