@@ -54,11 +54,13 @@ func (s *site) setUp() {
 }
 
 // refuseKeylimeUser checks that root has never lacked the login key, and that the Keylime agent's user cannot
-// log in. That user gets a directory in place of root's state, as a client of its own would have.
+// log in. omen-agent stands in for an intruder's client, so it gets its own state and a readable event log.
 func (s *site) refuseKeylimeUser() {
 	s.mustRun("! journalctl --unit=openbao | grep 'without its login key'")
-	s.guest.runAndMatch("3", `unshare --mount sh -ec 'mount -t tmpfs -o mode=755,uid=$(id -u keylime) none /var/lib/omen-agent; `+
-		`exec setpriv --reuid=keylime --regid=tss --clear-groups omen-agent login'`, "refused: login-key")
+	const logIn = `unshare --mount sh -ec 'mount -t tmpfs -o mode=755,uid=$(id -u keylime) none $0; ` +
+		`cat $1 >$0/log; chmod 644 $0/log; mount --bind $0/log $1; ` +
+		`exec setpriv --reuid=keylime --regid=tss --clear-groups omen-agent login' /var/lib/omen-agent /sys/kernel/security/tpm0/binary_bios_measurements`
+	s.guest.runAndMatch("3", logIn, "refused: login-key")
 	s.waitForSuccess("journalctl --unit=openbao | grep 'without its login key'")
 	s.guest.mustRun("omen-agent report")
 	s.runAndMatch("10", "omen status", "an intruder in the group tss", "needs no repair")
