@@ -78,12 +78,7 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 	text, isString := v.asString()
 	switch key {
 	case "trust":
-		h.Trust = v.asSwitch()
-		h.TrustAnyName = text == trustAnyName
-		if h.TrustAnyName {
-			h.Trust = On
-		}
-		return h.Trust != Unset, "invalid value for trust", `use true, false or "any name"`
+		return h.parseTrust(v)
 	case "auto_quarantine", "quarantine":
 		if h.Quarantine != Unset {
 			return false, "auto_quarantine and quarantine are the same setting", "remove quarantine"
@@ -144,6 +139,16 @@ func (p *parser) applySetting(h *Host, key string, v value) (valid bool, message
 		h.SSHSetting = On
 		return h.SSH.parse(text), fmt.Sprintf("invalid ssh address %q", text), `use "[user@]host[:port]", or false for a host without SSH`
 	}
+}
+
+func (h *Host) parseTrust(v value) (valid bool, message, hint string) {
+	text, _ := v.asString()
+	h.Trust = v.asSwitch()
+	h.TrustAnyName = text == trustAnyName
+	if h.TrustAnyName {
+		h.Trust = On
+	}
+	return h.Trust != Unset, "invalid value for trust", `use true, false or "any name"`
 }
 
 func (h *Host) parseLoginKey(v value) (valid bool, message, hint string) {

@@ -267,13 +267,13 @@ func TestCostOfErrorsIsLinear(t *testing.T) {
 	bytesPerHost := func(hosts uint64) uint64 {
 		text := []byte(serverLine)
 		for i := range hosts {
-			text = fmt.Appendf(text, "[host.h%d]\nnginx = 'h%[1]d.test'\nadress = 'h'\n", i)
+			text = fmt.Appendf(text, "[host.h%d]\nnginx = 'h%[1]d.test'\naddrss = 'h'\n", i)
 		}
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		_, err := Parse("f", text)
 		runtime.ReadMemStats(&after)
-		if !strings.Contains(fmt.Sprint(err), `f:4: unknown key "adress"`) {
+		if !strings.Contains(fmt.Sprint(err), `f:4: unknown key "addrss"`) {
 			t.Fatal(err)
 		}
 		return (after.TotalAlloc - before.TotalAlloc) / hosts

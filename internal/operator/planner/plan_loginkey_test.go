@@ -56,7 +56,7 @@ func TestPackageCannotLockHostOut(t *testing.T) {
 		"not named":    {lines: keyOn, want: noEffect},
 		"turned off":   {lines: "login_key = false\n", want: "upgrade=true"},
 	}.run(t, withLoginKey, func(in *planInput) {
-		in.Options.Version = "9.0.0"
+		in.Version = "9.0.0"
 		in.PackageLacksLoginKey = true
 	})
 }
