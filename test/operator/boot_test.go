@@ -95,21 +95,25 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 
 func TestPrintedSettingAcceptsSignedBoot(t *testing.T) {
 	b := newBootFleet(t, "web")
+	web := b.hosts[0]
 	b.enforceSigned()
-	for _, name := range []string{"new-signer", "new-option"} {
-		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
-		line := regexp.MustCompile(`boot_\w+ = .*`).FindString(runOmen(t, "", "host", "web").stdout)
-		if name == "new-signer" {
-			b.run("status").expect(10, regexp.QuoteMeta(line))
-		} else {
-			b.run("status").runHint("omen host").expect(0, regexp.QuoteMeta(line))
-		}
-		b.apply(signed + line).expect(0)
-		b.boot(b.hosts[0], name, "")
-		b.run("plan").expect(0)
-		b.apply(signed).expect(0)
-		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
+	b.boot(web, "new-signer", attest.RuleBootPolicy)
+	line := regexp.MustCompile(`boot_signers = .*`).FindString(runOmen(t, "", "host", "web").stdout)
+	b.run("status").expect(10, regexp.QuoteMeta(line))
+	b.apply(signed + line).expect(0)
+	b.boot(web, "new-signer", "")
+	b.run("plan").expect(0)
+	b.apply(signed).expect(0)
+	b.boot(web, "new-signer", attest.RuleBootPolicy)
+
+	// An unknown kernel option may open a root shell, so omen suggests no setting for it.
+	b.boot(web, "new-option", attest.RuleBootPolicy)
+	details := b.run("status").runHint("omen host")
+	if strings.Contains(details.stdout, "boot_options =") {
+		t.Errorf("omen host suggests the option:\n%s", details.stdout)
 	}
+	details.runHint("omen baseline promote", "promote", "promote --yes --no-ssh").expect(0)
+	b.boot(web, "new-option", "")
 }
 
 func TestSignedBootNeedsSecureBootAndLog(t *testing.T) {
