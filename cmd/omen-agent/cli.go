@@ -16,8 +16,8 @@ import (
 	"funlab.casa/omen/internal/host/daemon"
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/host/journald"
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/shared/config"
-	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/util/clidoc"
 	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -194,7 +194,7 @@ func (i *identityCommand) Run(inv *invocation) error {
 	if !i.LoginKey {
 		return printResult(inv, identity, printIdentity)
 	}
-	if identity.LoginKey, err = loginkey.Ensure(loginkey.File); err != nil {
+	if identity.LoginKey, err = loginkeyfile.Ensure(loginkeyfile.Path); err != nil {
 		return fmt.Errorf("login key: %w", err)
 	}
 	return printResult(inv, identity, printLoginKey)

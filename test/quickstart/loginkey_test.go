@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/shared/loginkey"
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/releases"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -18,7 +18,7 @@ import (
 func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 	const (
 		guide      = "docs/secrets.md#let-only-root-log-in-as-a-host"
-		withoutKey = "unshare --mount sh -ec 'mount --bind /dev/null " + loginkey.File + "; omen-agent login'"
+		withoutKey = "unshare --mount sh -ec 'mount --bind /dev/null " + loginkeyfile.Path + "; omen-agent login'"
 	)
 	f := newReleasedFleet(t, releases.Preview3)
 	follow := func(section string) {
@@ -50,7 +50,7 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 	f.bao.mustRun("omen apply web3 --yes --package omen-agent_*.deb")
 	f.bao.mustRun("bao operator raft snapshot save first-key.snap")
 
-	f.web.runAndMatch("3", "rm "+loginkey.File+" && omen-agent report")
+	f.web.runAndMatch("3", "rm "+loginkeyfile.Path+" && omen-agent report")
 	f.bao.runAndMatch("10", "omen status", "intruder", "Run: omen apply web3")
 	follow("Repair a lost login key")
 	f.bao.waitForMessage("omen status", "1 of 1 host is healthy")
@@ -73,7 +73,7 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 	wantProtected()
 
 	// A reinstallation loses everything but the TPM and its setting.
-	f.web.mustRun("systemctl stop omen-agent && rm -r /var/lib/omen-agent /etc/omen-agent/joined /etc/nginx/omen " + loginkey.File)
+	f.web.mustRun("systemctl stop omen-agent && rm -r /var/lib/omen-agent /etc/omen-agent/joined /etc/nginx/omen " + loginkeyfile.Path)
 	f.web.mustRun(`sed -i -n '/^\[tpm\]/p; /^device/p; /^event_log/p' /etc/omen-agent/agent.toml`)
 	follow("Repair a lost login key")
 	wantProtected()

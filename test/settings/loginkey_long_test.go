@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/shared/loginkey"
 )
 
@@ -37,7 +38,7 @@ func testLoginKeyWithoutSSH(f *fixture) {
 	h.run(0, join)
 	h.wantOnlyRootAdmitted()
 
-	h.run(exitRefused, "rm "+loginkey.File+" && omen-agent login")
+	h.run(exitRefused, "rm "+loginkeyfile.Path+" && omen-agent login")
 	f.wantContains(f.apply(table+h.loginKeyLine()), "replace the login key")
 	h.wantOnlyRootAdmitted()
 }

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/loginkey"
@@ -22,12 +23,12 @@ import (
 // loginKeyEnded means that OpenBao has stopped requiring the login key, although no operator has turned it off.
 const loginKeyEnded = "ended"
 
-func (a *Agent) loginKeyFile() string { return filepath.Join(a.root(), loginkey.File) }
+func (a *Agent) loginKeyFile() string { return filepath.Join(a.root(), loginkeyfile.Path) }
 
 // sendLogin signs a login if the host has a login key, and sends it. An unusable key is an error only if
 // OpenBao requires the key, so that an operator can always turn it off without reaching the host.
 func (a *Agent) sendLogin(ctx context.Context, node bao.Node, login attest.LoginRequest) (*bao.Session, error) {
-	key, keyErr := loginkey.Load(a.loginKeyFile())
+	key, keyErr := loginkeyfile.Load(a.loginKeyFile())
 	if keyErr == nil {
 		signed := login
 		signed.LoginKeySignature = loginkey.Sign(key, login.Quote)
@@ -66,7 +67,7 @@ func (a *Agent) recordLoginKeyState(session *bao.Session) {
 func (a *Agent) raiseLoginKeyAlarms(s *State) {
 	switch s.saved.LoginKey {
 	case loginkey.Required:
-		if err := loginkey.CheckPrivate(a.loginKeyFile()); err != nil {
+		if err := loginkeyfile.CheckPrivate(a.loginKeyFile()); err != nil {
 			s.raise(AlarmSetup, alarm.Warning, "", err.Error()+"; "+errhint.Of(err))
 		}
 	case loginKeyEnded:

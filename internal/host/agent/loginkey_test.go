@@ -9,13 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
 func TestOlderPluginGetsSameQuoteWithoutSignature(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	key := must.Get(loginkey.Ensure(f.loginKeyFile()))(t)
+	key := must.Get(loginkeyfile.Ensure(f.loginKeyFile()))(t)
 	must.OK(t, f.fetch("value", "404", "syntax"))
 	signed, unsigned := f.server.logins[0], f.server.logins[1]
 	if !key.Verify(signed.Quote, signed.LoginKeySignature) {
@@ -38,7 +39,7 @@ func TestHostWithDamagedLoginKeyKeepsSecrets(t *testing.T) {
 
 func TestHostNoticesEndOfLoginKey(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	must.Get(loginkey.Ensure(f.loginKeyFile()))(t)
+	must.Get(loginkeyfile.Ensure(f.loginKeyFile()))(t)
 	hasAlarm := func(kind AlarmKind) bool {
 		return slices.ContainsFunc(f.State().Alarms, func(a Alarm) bool { return a.Kind == kind })
 	}

@@ -3,7 +3,7 @@
 // Package loginkey defines the login key, with which a host signs its quotes. Every process in the group
 // tss can get a quote from the TPM, but only root can read the key. The key is useless without the TPM.
 //
-// Start with [Sign] and [Public.Verify]. file.go stores the key on the host.
+// Start with [Sign] and [Public.Verify]. Package loginkeyfile stores the key on the host.
 package loginkey
 
 import (

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package loginkey
+// Package loginkeyfile stores the login key on a host.
+//
+// Start with [Ensure].
+package loginkeyfile
 
 import (
 	"crypto/ed25519"
@@ -12,13 +15,14 @@ import (
 	"os"
 	"path/filepath"
 
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// File is the path of the private key, a PKCS #8 key in PEM format. It is outside the state directory and
+// Path names the private key, a PKCS #8 key in PEM format. It is outside the state directory and
 // the join directory, so that no rollback deletes it.
-const File = "/etc/omen-agent/login.key"
+const Path = "/etc/omen-agent/login.key"
 
 const maxFileSize = 4 << 10
 
@@ -54,7 +58,7 @@ func isPrivate(path string, info fs.FileInfo) bool {
 
 // Ensure returns the public half of the key at path. It creates the key if the file is missing or damaged,
 // and returns only once the key would survive a power cut.
-func Ensure(path string) (Public, error) {
+func Ensure(path string) (loginkey.Public, error) {
 	key, err := Load(path)
 	if errors.Is(err, errDamaged) {
 		if err := os.Remove(path); err != nil {
@@ -71,7 +75,7 @@ func Ensure(path string) (Public, error) {
 	if err := CheckPrivate(path); err != nil {
 		return "", err
 	}
-	return PublicOf(key), nil
+	return loginkey.PublicOf(key), nil
 }
 
 // create fails if the file exists, because OpenBao may be about to record the key of another process.
