@@ -79,7 +79,7 @@ func (s *statistics) recordLoginKeyUse(id attest.TPMID) {
 	}
 }
 
-// loginKeyRefusalAge is how long operators see a refusal. Root's next login must not hide an intruder.
+// loginKeyRefusalAge is the maximum age of a reported refusal. Root's next login must not hide an intruder.
 const loginKeyRefusalAge = 24 * time.Hour
 
 // addLoginKey adds a [loginkey.Status] to the response data of a host. It omits a refusal under an earlier key.

@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// clusterCertificateScript gives the first node a listener certificate that is valid for all nodes.
+// clusterCertificateScript creates a listener certificate on the first node, valid for all nodes.
 const clusterCertificateScript = `set -e
 openssl req -x509 -days 365 -subj /CN=OpenBao -key /etc/openbao/tls.key -out /etc/openbao/tls.crt \
 	-addext subjectAltName=DNS:bao.example.test,DNS:bao2.example.test,DNS:bao3.example.test

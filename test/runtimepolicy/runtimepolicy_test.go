@@ -115,7 +115,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ima
 
 const timerEnvironment = "export IMAGE=/run/image SOURCES=/run/upstream.list GNUPGHOME=/run/key STATE_DIRECTORY=/run/state APT_CONFIG=/run/apt.conf\n"
 
-// pinScript gives the tenant's host apt settings that would each keep the update from being published.
+// pinScript writes apt settings for the tenant's host. Each would keep the update from being published.
 const pinScript = `mkdir pins
 printf 'Package: tool\nPin: version 1\nPin-Priority: 1001\n' >pins/tool
 echo 'APT::Default-Release "now"; Dir::Etc::preferences "/run/pins/tool"; Dir::Etc::preferencesparts "/run/pins"; Dir::Cache::archives "/run/pins";' | cat apt.conf - >pinned.conf

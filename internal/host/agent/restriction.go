@@ -79,7 +79,7 @@ func (a *Agent) saveRestriction(cause string) {
 }
 
 // handleLoginError applies a failed login to the secrets. A quarantine replaces a restriction as the
-// cause to show, because attestation does not end it.
+// cause to show, because attestation does not lift a quarantine.
 func (a *Agent) handleLoginError(err error) {
 	a.secrets().HandleLoginError(err)
 	if step.RuleOf(err) == attest.RuleHostDisabled {

@@ -27,7 +27,7 @@ func newBootFixture(t *testing.T) *bootFixture {
 	return f
 }
 
-// run gives the host the value "old", and applies the named steps. OpenBao then has the value "new".
+// run stores the value "old" on the host, and applies the named steps. OpenBao then has the value "new".
 func (f *bootFixture) run(steps string) {
 	f.t.Helper()
 	f.clockOffset = 0

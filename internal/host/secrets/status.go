@@ -46,7 +46,7 @@ type Status struct {
 	Sealed bool               `json:"not_unsealed,omitempty"` // whether the files have yet to be restored from the sealed copy
 	// Observed is set only by an assessment of the host.
 	Observed observed.State `json:"observed,omitempty"`
-	// KeptFor is what remains of the [GracePeriod], or 0 if that period is not running.
+	// KeptFor is the remainder of the [GracePeriod], or 0 if that period is not running.
 	KeptFor time.Duration `json:"-"`
 	Record
 }

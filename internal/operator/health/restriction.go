@@ -16,7 +16,7 @@ func (c *checker) checkRestriction(h *host) {
 	}
 	f := c.add(Problem, StepKeylime, h.Name, "Restricted: %s.", h.Keylime.Restriction)
 	if c.Keylime.Outage() != nil {
-		return // checkKeylime reports that for the whole fleet
+		return // checkKeylime reports the outage once, for the whole fleet
 	}
 	if h.Keylime.Detail != "" {
 		f.Message += " " + capitalize(h.Keylime.Detail) + "."
@@ -48,7 +48,7 @@ func (c *checker) checkRequirement(h *host) {
 		return
 	}
 	if c.Keylime == nil {
-		return // checkKeylime reports that the token may not read the records
+		return // checkKeylime reports the unreadable records
 	}
 	const notEnforced = "OpenBao does not enforce require_attestation, which %s sets."
 	switch stored := c.Keylime.Requirement(h.Name); {

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/shared/observed"
 )
 
-// requireAttestation gives the host a requirement in the file and in OpenBao, whose records change can edit.
+// requireAttestation sets a requirement in the file and in OpenBao. change edits OpenBao's records.
 func (f *fixture) requireAttestation(change func(*keylimestate.Fleet)) {
 	f.file.Hosts[0].RequireAttestation = fleet.On
 	f.file.Hosts[0].AttestationLimit = time.Hour

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// controlPersist is how long an idle master outlives an omen that was killed. It must exceed pipeTimeout.
+// controlPersist is the idle timeout that stops a master if omen is killed. It must exceed pipeTimeout.
 const controlPersist = 10 * time.Second
 
 // A connection lets the commands for one host share a login. The first command leaves an OpenSSH

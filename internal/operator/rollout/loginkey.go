@@ -13,7 +13,7 @@ import (
 )
 
 // recordLoginKey makes OpenBao require the key that the host has. The host has stored the key before it
-// responds, and reads the file at each login, so an interruption at any point locks nobody out.
+// responds, and reads the file at each login, so an interruption cannot lock the host out.
 func (a *applier) recordLoginKey(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) error {
 	identity, err := a.Runner.EnsureLoginKey(bao.Context(), h)
 	if err != nil {

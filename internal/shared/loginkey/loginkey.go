@@ -70,7 +70,7 @@ const PackageCapability = "omen-agent-login-key"
 // Path returns the API path of a host's login key.
 func Path(authPath, host string) string { return authPath + "/host/" + host + "/login-key" }
 
-// Status is what OpenBao knows about a host's login key.
+// Status is OpenBao's view of a host's login key.
 type Status struct {
 	Public Public `json:"public_key"` // "" if OpenBao requires no key
 	// RefusedAt is when the host's TPM was last used without the key, if that was within a day.
