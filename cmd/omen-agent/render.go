@@ -147,6 +147,8 @@ func printFindings(w io.Writer, list []finding) {
 	}
 }
 
+// printIdentity keeps its labels short, so that each PCR fits into a line of 80 columns, and the TPM ID
+// stays on the screen.
 func printIdentity(w io.Writer, i *agent.Identity) {
 	termsafe.Fprintf(w, "TPM ID\t%s\n", i.TPMID)
 	termsafe.Fprintf(w, "code\t%s\n", i.TPMID.Code())
@@ -154,7 +156,7 @@ func printIdentity(w io.Writer, i *agent.Identity) {
 	if !i.Certified {
 		certStatus = "NOT certified (nothing proves that the key is in a TPM)"
 	}
-	termsafe.Fprintf(w, "endorsement key\t%s, %s\n", i.EK, certStatus)
+	termsafe.Fprintf(w, "EK\t%s, %s\n", i.EK, certStatus)
 	termsafe.Fprintf(w, "AK name\t%s\n", i.AKName)
 	termsafe.Fprintf(w, "vendor\t%s %s, firmware %s\n", i.Manufacturer, i.Vendor, i.Firmware)
 	termsafe.Fprintf(w, "resets\t%d, restarts %d\n", i.ResetCount, i.RestartCount)

@@ -22,8 +22,8 @@ packaged="{sha256}"
 [ "${sum%% *}" = "$packaged" ] || exit 0
 cat <<EOF
 Installed $plugins/$name-{version}
-with the SHA-256 $packaged.
-To make OpenBao use it, install this package on every node. Then install the omen package on
-one node, log in to OpenBao there, and run:
+SHA-256: $packaged
+To make OpenBao use it, install this package on every node. Then install the
+omen package on one node, log in to OpenBao there, and run:
   omen init
 EOF
