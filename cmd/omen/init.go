@@ -135,7 +135,7 @@ func printInitResult(w io.Writer, output initOutput) {
 	}
 }
 
-// sampleFleetFile returns the lines of a fleet file for one host, with a name that the fleet's root permits.
+// sampleFleetFile returns the lines of a first fleet file, with names that the fleet's root permits.
 func sampleFleetFile(document joindoc.Document) []string {
 	if len(document.Addresses) == 0 {
 		return nil
@@ -150,5 +150,12 @@ func sampleFleetFile(document joindoc.Document) []string {
 	if document.Namespace != "" {
 		lines = append(lines, fmt.Sprintf("namespace = %q", document.Namespace))
 	}
-	return append(lines, "", "[host.web3]", fmt.Sprintf("nginx = [%q]", "web3."+domain))
+	if document.KeylimeClients == nil {
+		return append(lines, "", "[host.web3]", fmt.Sprintf("nginx = [%q]", "web3."+domain))
+	}
+	lines = append(lines, "", "[host.keylime]")
+	for _, profile := range []string{"verifier", "registrar", "tenant"} {
+		lines = append(lines, fmt.Sprintf("%s = [%q]", profile, "keylime."+domain))
+	}
+	return append(lines, "", "[host.node1]", fmt.Sprintf("agent = [%q]", "node1."+domain), "attest = true")
 }
