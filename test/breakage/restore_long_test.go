@@ -115,7 +115,7 @@ func TestRestoredRootCanBeReplaced(t *testing.T) {
 	e.replaceCAs()
 	e.restoreSnapshot(snapshot)
 	e.runOnWeb("omen-agent report")
-	e.mustRun("omen init --pki pki_new_int")
+	e.expect("omen init --pki pki_new_int", 0, "moves every host from pki_int to pki_new_int")
 	e.expect("omen status", 10, "under which pki_int issues certificates")
 	// Keylime's clients still use the restored PKI mount, so the operator must pass that mount's
 	// root to --trust-root.

@@ -53,7 +53,7 @@ func describeConstraints(permitted []string) string {
 }
 
 // permanentLimitNote is the warning before a root gets new name constraints.
-const permanentLimitNote = "the limit to these domains is permanent, and rules out short names"
+const permanentLimitNote = "the limit to these domains is permanent, and applies to short names too"
 
 // checkConstraintsTransferable records an error if the root has constraints that omen cannot copy
 // to a new root.

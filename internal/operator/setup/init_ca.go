@@ -72,6 +72,9 @@ func (i *initializer) planPKI() {
 		i.checkPermittedDomains(roots[len(roots)-1])
 	}
 	i.checkFleetNames(path)
+	if previous := i.current.PKI.Path; previous != "" && previous != path {
+		i.Notef(`the next "omen apply" moves every host from %s to %s. Clients must trust its root by then`, previous, path)
+	}
 	if i.isMounted && i.defaultChains[path] != nil {
 		noteMissingPathLimits(i.Plan, i.Bao.CAs(path), i.desired.PKI.Roots())
 	}
