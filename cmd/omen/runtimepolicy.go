@@ -35,7 +35,7 @@ func (a runtimePolicyArgs) inputs(sources []string) runtimepolicy.Inputs {
 type createPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
 	Sources           []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format (- for standard input), or a directory with the root file system of an image."`
-	Replace           bool     `help:"Discard an existing policy with this name. Hosts that still run versions which the sources lack will fail attestation."`
+	Replace           bool     `help:"Discard an existing policy with this name. Hosts that still run versions which the sources lack fail attestation after their next reboot or outage."`
 	Yes               bool     `short:"y" help:"With --replace in a terminal, do not ask for confirmation."`
 }
 

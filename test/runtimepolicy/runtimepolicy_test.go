@@ -95,7 +95,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(0, "echo y"+replaceInTerminal, "it lacks 1 digest", "Created")
 	expect(0, "echo n"+replaceInTerminal, "Created") // drops nothing
 
-	expect(0, guideCommands(t, "docs/keylime.md#remove-old-versions"), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "still run the old versions")
+	expect(0, guideCommands(t, "docs/keylime.md#remove-old-versions"), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "stay attested for now", "still run the old versions")
 }
 
 // guideCommands returns the commands in a section of the manual, with paths that the test can write to.

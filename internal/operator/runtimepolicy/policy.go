@@ -175,8 +175,8 @@ func (c *change) result(after rules) Result {
 		AddedExcludes: subtract(after.excludes, c.before.excludes), AddedKeys: len(subtract(after.keys, c.before.keys)),
 	}
 	if lost := after.checkIncludes(c.before); lost != nil {
-		r.Warnings = []string{fmt.Sprintf("compared with the old policy, %v. Hosts that still run the old versions, or have run them since they booted, will fail attestation. "+
-			"Check each host with: %s", lost, termsafe.Command("omen", "runtime-policy", "check", c.name, "HOST"))}
+		r.Warnings = []string{fmt.Sprintf("compared with the old policy, %v. Hosts that still run the old versions, or have run them since they booted, stay attested for now, "+
+			"but can fail after a reboot or an outage. Check each host now with: %s", lost, termsafe.Command("omen", "runtime-policy", "check", c.name, "HOST"))}
 	}
 	return r
 }
