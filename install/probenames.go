@@ -170,20 +170,26 @@ func hasOtherDefault(ctx context.Context, svc *managedService) bool {
 	return err == nil && !previous.Equal(presented)
 }
 
-// checkEachName returns a warning if a real name of a served certificate gets another certificate, or if
-// the server rejects its first name. Neither causes a rollback, because operators often add a name before
-// its virtual host. Keylime has no virtual hosts.
+// checkEachName returns a warning if a real name of a served certificate gets another certificate, if a
+// name gets a wrong chain, or if the server rejects the first name. None of these causes a rollback:
+// operators often add a name before its virtual host, and the previous certificate would get the same
+// chain. Keylime has no virtual hosts.
 func checkEachName(ctx context.Context, current snapshot, svc *managedService) string {
 	target := svc.probeTarget(current)
-	if !svc.isGeneral() || target.Leaf == nil || len(target.Leaf.DNSNames) < 2 {
+	if !svc.isGeneral() || target.Leaf == nil {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var wrong []string
-	for i, name := range realNames(target.Leaf) {
+	for i, name := range requestableNames(target.Leaf) {
 		target.ServerName = name
-		switch err := probe.CheckServed(ctx, target); {
+		switch chain, err := probe.ServedChain(ctx, target); {
+		case isWrongChain(chain, target.Bundle):
+			return fmt.Sprintf("%s sends the certificate with a wrong chain, so clients that trust only the root reject it; "+
+				"remove the old chain file from the service's configuration, such as Apache's SSLCertificateChainFile, and reload the service", svc.address)
+		case len(target.Leaf.DNSNames) == 1: // the caller has checked this name
+		case !slices.Contains(target.Leaf.DNSNames, name): // the server need not know an invented name
 		case probe.Classify(err) == probe.WrongCertificate:
 			wrong = append(wrong, name)
 		case err != nil && i == 0:
@@ -194,4 +200,24 @@ func checkEachName(ctx context.Context, current snapshot, svc *managedService) s
 		return ""
 	}
 	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address)
+}
+
+// isWrongChain reports whether a server has sent CA certificates that lead to no root in bundle. A leaf
+// alone is accepted, because some programs can send nothing else, and their clients use the bundle.
+func isWrongChain(chain []*x509.Certificate, bundle []byte) bool {
+	authorities, err := keypair.ParseCertificates(bundle)
+	if err != nil || len(chain) < 2 {
+		return false
+	}
+	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	for _, ca := range authorities {
+		if ca.CheckSignatureFrom(ca) == nil {
+			options.Roots.AddCert(ca)
+		}
+	}
+	for _, ca := range chain[1:] {
+		options.Intermediates.AddCert(ca)
+	}
+	_, err = chain[0].Verify(options)
+	return err != nil
 }

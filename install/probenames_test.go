@@ -127,3 +127,28 @@ func TestEarlierWildcardCertificateIsFault(t *testing.T) {
 		t.Errorf("the port is %q", got)
 	}
 }
+
+func TestChainOfAnotherCAIsWarning(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	const firstCertificate = "sed '/END CERTIFICATE/q' /srv/web/omen/web.crt"
+	for name, tc := range map[string]struct{ names, printChain, want string }{
+		"whole chain":            {"other.test", "cat /srv/web/omen/web.crt", "in use"},
+		"only the leaf":          {"other.test", firstCertificate, "in use"},
+		"old chain":              {"other.test", firstCertificate + "; cat /srv/old.crt", "warning"},
+		"old chain for wildcard": {"*.apps.test", firstCertificate + "; cat /srv/old.crt", "warning"},
+		"old chain for one name": {"wiki.apps.test other.test", firstCertificate + "; cat /srv/old.crt", "warning"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startVirtualHosts(t, sameCertificate, tc.names)
+			s.write("/srv/old.crt", string(testca.New(t, "Old").RootPEM))
+			s.setDefaultServer("ssl_certificate /srv/chain.crt; ssl_certificate_key /srv/web/omen/web.pem;")
+			s.write("/srv/hook", "("+tc.printChain+") >/srv/chain.crt; "+reloadNginx)
+			must.OK(t, s.renew(s.newItemFor(tc.names)))
+			if got := s.describePort(); got != tc.want {
+				t.Errorf("the port is %q, want %q", got, tc.want)
+			}
+		})
+	}
+}

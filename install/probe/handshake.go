@@ -43,19 +43,32 @@ func isClientCertAlert(alert tls.AlertError) bool {
 	}, alert)
 }
 
-// handshake connects to the target and performs a TLS handshake. The returned connection has a
-// deadline.
-//
-// If the server requests a client certificate, handshake sends client and sets *certRequested. A
-// true value means that the server is authenticated, even if the handshake fails later. At that
-// point, crypto/tls has verified the server's certificate, its possession of the key and, in TLS
-// 1.3, its Finished message.
-func (t Target) handshake(ctx context.Context, client *tls.Certificate, certRequested *bool) (*tls.Conn, error) {
+// handshakeFacts records what a server has sent, even if the handshake fails later.
+type handshakeFacts struct {
+	chain []*x509.Certificate
+
+	// certRequested means that the server has asked for a client certificate, and is authenticated. At
+	// that point, crypto/tls has verified the server's certificate, its possession of the key and, in
+	// TLS 1.3, its Finished message.
+	certRequested bool
+}
+
+// handshake connects to the target and performs a TLS handshake. It sends client if the server requests
+// a certificate. The returned connection has a deadline.
+func (t Target) handshake(ctx context.Context, client *tls.Certificate, seen *handshakeFacts) (*tls.Conn, error) {
 	config, err := t.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
-	offerClientCert(config, client, func() { *certRequested = true })
+	verify := config.VerifyConnection
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		seen.chain = state.PeerCertificates
+		if verify == nil { // the target has no leaf
+			return nil
+		}
+		return verify(state)
+	}
+	offerClientCert(config, client, func() { seen.certRequested = true })
 	conn, err := dialTLS(ctx, t.Address, config)
 	if err != nil {
 		return nil, withAddress(t.Address, t.wrapIfWrongLeaf(err))

@@ -153,7 +153,9 @@ func CheckRequiresClientCert(ctx context.Context, t Target) error {
 // error with which the server ends the connection. If the server does not reject the client, the
 // returned error wraps errIfAccepted.
 func (t Target) observeRejection(ctx context.Context, client *tls.Certificate, errIfAccepted error) (certRequested bool, err error) {
-	conn, err := t.handshake(ctx, client, &certRequested)
+	var seen handshakeFacts
+	conn, err := t.handshake(ctx, client, &seen)
+	certRequested = seen.certRequested
 	if err == nil {
 		defer conn.NetConn().Close()
 	}

@@ -91,16 +91,23 @@ func (t Target) CheckName() error {
 // standard verification up to the root. A service that then demands a client certificate also
 // passes.
 func CheckServed(ctx context.Context, t Target) error {
-	certRequested := false
-	conn, err := t.handshake(ctx, nil, &certRequested)
+	_, err := ServedChain(ctx, t)
+	return err
+}
+
+// ServedChain is like [CheckServed], and also returns the certificates that the service has sent, starting
+// with the leaf. The verification does not depend on the others, because it uses the bundle.
+func ServedChain(ctx context.Context, t Target) ([]*x509.Certificate, error) {
+	var seen handshakeFacts
+	conn, err := t.handshake(ctx, nil, &seen)
 	if err == nil {
-		return conn.NetConn().Close() // no data was sent, so skip close_notify
+		return seen.chain, conn.NetConn().Close() // no data was sent, so skip close_notify
 	}
 	// The server may reject the missing client certificate before the handshake completes.
-	if certRequested && isClientRejection(err) {
-		return nil
+	if seen.certRequested && isClientRejection(err) {
+		return seen.chain, nil
 	}
-	return err
+	return nil, err
 }
 
 // Presented returns the certificate that a service presents, without verifying it. If nameSource is
