@@ -194,7 +194,7 @@ func adoptFiles(hs *hostState, c *change) error {
 		}
 		return storeOriginal(hs, *record.DescribeDir(record.None, info, files), files)
 	case len(files) > 0:
-		return errhint.Errorf("move that file away, or choose a different file name for the certificate", "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
+		return errhint.Errorf(livedir.OccupiedHint, "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
 	}
 	return nil
 }

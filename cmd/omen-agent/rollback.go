@@ -52,7 +52,7 @@ func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
 
 // uninstallDescriptions explains the values of [install.Uninstalled.Folder].
 var uninstallDescriptions = map[string]string{
-	"folder":  "Removed Omen's certificates and restored the original files.",
+	"folder":  "Removed Omen's certificates, and restored any files that they had replaced.",
 	"nothing": "Removed Omen's certificates; there were no earlier ones to restore.",
 	"left":    "Left the certificate directory in place, because omen-agent does not manage what is there now.",
 	"removed": "Removed Omen's files.",

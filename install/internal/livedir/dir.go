@@ -142,6 +142,10 @@ func (d *Dir) SetOwnership(mode uint32, uid, gid int) error { return d.dir.Chown
 // symlink, a directory or an oversized file.
 var ErrOccupied = errors.New("not a regular file")
 
+// OccupiedHint is the remedy for a file name that is taken. A service may need the file to start.
+const OccupiedHint = "choose another directory or file name for the certificate, and point the service at the new files afterwards. " +
+	"Move the existing file away only if no service uses it"
+
 // ReadExisting reads the named files, and skips missing ones. It returns [ErrOccupied] for a
 // symlink, a directory, a hard-linked file or a file larger than limit. Such an entry could not be
 // restored, so it must not be replaced.
@@ -153,7 +157,7 @@ func (d *Dir) ReadExisting(names []string, limit int64) ([]safefs.File, error) {
 			continue
 		}
 		if errors.Is(err, safefs.ErrUnsafeFile) || errors.Is(err, safefs.ErrTooLarge) {
-			return nil, errhint.Errorf("move "+d.dir.Path()+"/"+name+" away, or choose a different file name for the certificate", "%w: %w", ErrOccupied, err)
+			return nil, errhint.Errorf(OccupiedHint, "%w: %w", ErrOccupied, err)
 		}
 		if err != nil {
 			return nil, err
