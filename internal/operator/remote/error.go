@@ -117,7 +117,8 @@ func hintFor(runner *hostRunner, e *Error) string {
 	case strings.Contains(e.Message, "Permission denied"):
 		return "set up an SSH key, so that no password is needed (see ssh-copy-id and ssh-add). To log in as another user, set ssh_user in the fleet file"
 	default:
-		return "check that you can log in: " + sshLoginCommand(runner.target)
+		return "check that you can log in: " + sshLoginCommand(runner.target) +
+			"\nIf you use another name or port for the host, such as an SSH alias, set ssh in the fleet file"
 	}
 }
 
