@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -18,6 +19,7 @@ func printRevokedCertificates(w io.Writer, r *admin.Revocation) {
 	for _, c := range r.Revoked {
 		termsafe.Fprintf(w, "revoked: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
 	}
+	printUnpublished(w, r.Unpublished)
 	for _, c := range r.Shared {
 		termsafe.Fprintf(w, "not revoked: %s %s, revoke it: %s\n", strings.Join(c.Names, ", "), whyNotRevoked(c), c.Command)
 	}
@@ -31,6 +33,16 @@ func printRevokedCertificates(w io.Writer, r *admin.Revocation) {
 	}
 	printEach(w, "not checked: %s\n", r.Unchecked)
 	printUnexplained(w, r.Unexplained)
+}
+
+func printUnpublished(w io.Writer, certificates []openbao.IssuedCertificate) {
+	var mounts []string
+	for _, c := range certificates {
+		termsafe.Fprintf(w, "not on a CRL: %s, serial number %s\n", strings.Join(c.Names, ", "), c.Serial)
+		mounts = lists.Union(mounts, c.Mount)
+	}
+	printEach(w, "hint: clients that rely on CRLs still accept these certificates. Check that disable is false in %s/config/crl, "+
+		"and that the CA's certificate has the key usage cRLSign\n", mounts)
 }
 
 // whyNotRevoked returns the reason, and the condition under which it is safe to revoke the certificate.

@@ -66,7 +66,7 @@ func (f *revokeFleet) quarantine(hosts string, want wantedLists) {
 	f.t.Helper()
 	got := runOmenLine(f.t, "quarantine --revoke -y --json "+hosts)
 	got.expect(want.code)
-	var output struct{ Shared, Unexplained []struct{ Serial string } }
+	var output struct{ Shared, Unexplained, Unpublished []struct{ Serial string } }
 	got.decodeJSON(&output)
 	serials := func(list []struct{ Serial string }) (serials []string) {
 		for _, c := range list {
@@ -76,6 +76,21 @@ func (f *revokeFleet) quarantine(hosts string, want wantedLists) {
 	}
 	f.wantSame("shared", serials(output.Shared), want.shared)
 	f.wantSame("unexplained", serials(output.Unexplained), want.unexplained)
+	f.wantSame("unpublished", serials(output.Unpublished), nil)
+}
+
+func TestRevokeReportsCertificateThatIsOnNoCRL(t *testing.T) {
+	for path, fields := range map[string]map[string]any{
+		"config/crl":     {"disable": true},
+		"issuer/default": {"usage": "read-only,issuing-certificates"},
+	} {
+		t.Run(path, func(t *testing.T) {
+			f := newRevokeFleet(t)
+			serial := f.install(f.Enrol("lost", "nginx"), "lost.test")
+			f.Write(fleettest.PKIPath+"/"+path, fields)
+			runOmenLine(t, "quarantine lost --revoke -y").expect(0, "not on a CRL: lost.test, serial number "+serial, "cRLSign")
+		})
+	}
 }
 
 func TestRevokeAfterNameMovedAway(t *testing.T) {

@@ -22,6 +22,10 @@ type Revocation struct {
 	Shared      []ListedCertificate         `json:"shared"`  // not revoked, because other machines may use them
 	Unrevocable []string                    `json:"missing"` // descriptions of certificates that OpenBao cannot list
 
+	// Unpublished lists the entries of Revoked that are on no CRL. That does not make the revocation
+	// incomplete, because a site may rely on OCSP alone.
+	Unpublished []openbao.IssuedCertificate `json:"unpublished,omitempty"`
+
 	// Nothing links the entries of these two lists to the hosts, and nothing rules that out.
 	Unexplained []ListedCertificate `json:"unexplained,omitempty"` // match no host's PKI role; newest first
 	Unchecked   []string            `json:"unchecked,omitempty"`   // descriptions of mounts that were not searched
@@ -76,7 +80,11 @@ func Revoke(bao *openbao.Client, names ...string) (*plan.Plan, *Revocation) {
 	for _, mount := range mounts {
 		p.Add("rebuild the CRL of " + mount).Action = func(bao *openbao.Client) error {
 			bao.Read(mount + "/crl/rotate")
-			return bao.Err()
+			if err := bao.Err(); err != nil {
+				return err
+			}
+			r.checkPublished(bao.Child(), mount)
+			return nil
 		}
 	}
 	return p, r

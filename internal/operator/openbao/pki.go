@@ -111,9 +111,13 @@ func (c *Client) CAs(mount string) (cas []*CA) {
 }
 
 // CRL reads the revocation list of an issuer, which requires no permission. It returns nil if the
-// issuer has no CRL.
+// issuer has no CRL, as when its certificate does not allow it to sign CRLs.
 func (c *Client) CRL(ca *CA) *x509.RevocationList {
-	block, _ := pem.Decode([]byte(Get[struct{ CRL string }](c, ca.Path()+"/crl").CRL))
+	child := c.Child()
+	block, _ := pem.Decode([]byte(Get[struct{ CRL string }](child, ca.Path()+"/crl").CRL))
+	if err := child.Err(); err != nil && !strings.Contains(err.Error(), "unable to find CRL for issuer") {
+		c.Fail(err)
+	}
 	if block == nil {
 		return nil
 	}
