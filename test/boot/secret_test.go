@@ -95,6 +95,28 @@ func TestServiceStartsOncePerSecretValue(t *testing.T) {
 	h.MustRun("systemctl", "start", "app.service")
 	h.MustRun(secretsCommand...)
 	h.waitForStartValues("1 2 bad 2 4")
+
+	h.checkLateFailuresOfSecretService()
+}
+
+// slowAppUnit reads its secret late, and is active for almost all the time even while it keeps failing.
+const slowAppUnit = `[Unit]
+StartLimitIntervalSec=0
+[Service]
+Restart=on-failure
+RestartSec=0
+ExecStart=/bin/sh -c 'sleep 2; test -e /run/omen-agent/secrets/app/password && exec sleep infinity'
+`
+
+func (h *testHost) checkLateFailuresOfSecretService() {
+	h.T.Log("a service that has failed for another reason is shown")
+	h.MustRun("sh", "-c", "systemctl kill --signal=KILL app.service; until systemctl is-failed app.service; do sleep 0.1; done")
+	h.wantAgentOutput("secrets", "failed")
+
+	h.T.Log("a dropped key makes the service restart in a loop")
+	h.MustRun("sh", "-c", `printf %s "$0" >/etc/systemd/system/app.service; systemctl daemon-reload; systemctl restart app.service`, slowAppUnit)
+	h.baoWrite("kv/data/shared/app", map[string]any{"data": map[string]any{"user": "shop"}})
+	h.wantExit(8, []string{"omen-agent", "secrets"}, "no longer has password", "bao kv rollback")
 }
 
 // putSecret stores the secret in OpenBao. It retries, because a new KV mount rejects writes until

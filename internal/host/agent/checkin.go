@@ -117,7 +117,7 @@ func (a *Agent) nextReport(ctx context.Context) (r *report.Report) {
 		r = last.Report
 	}
 	if base := cmp.Or(r, saved.Reported.Report); base != nil && a.HasSecrets() {
-		return a.withCurrentSecrets(ctx, base)
+		return a.withCurrentSecrets(a.assessSecrets(ctx), base)
 	}
 	return r
 }

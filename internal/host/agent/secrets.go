@@ -100,12 +100,15 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
 	// Reload even if the login has failed, because an earlier process may have changed files.
 	reloadErr := a.secrets().ReloadServices(ctx)
 	err = errors.Join(err, r.secretsErr, reloadErr)
+	// A service that has failed for another reason is shown, but is no error. Other units may run this
+	// command before they start.
+	s := a.assessSecrets(ctx)
 	if last := a.loadState().Reported.Report; last != nil && r.session != nil {
-		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withCurrentSecrets(ctx, last)); sendErr != nil {
+		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withCurrentSecrets(s, last)); sendErr != nil {
 			a.log.Debug("cannot send the report", "error", sendErr)
 		}
 	}
-	return a.secretStatuses(), err
+	return s.Secrets, err
 }
 
 func (a *Agent) secretStatuses() []secrets.Status { return a.secrets().Status(a.loadState().State) }
@@ -262,9 +265,8 @@ func (s *State) secretReportEntries() (entries []report.Secret) {
 	return entries
 }
 
-// withCurrentSecrets returns a copy of an earlier report in which the secrets and their alarm are up to
-// date.
-func (a *Agent) withCurrentSecrets(ctx context.Context, earlier *report.Report) *report.Report {
+// assessSecrets returns a state that describes only the secrets, their services and their alarms.
+func (a *Agent) assessSecrets(ctx context.Context) *State {
 	s := &State{Time: a.now(), Status: &Status{}, saved: a.loadState()}
 	s.Secrets = a.secrets().Status(s.saved.State)
 	s.raiseSecretAlarms()
@@ -272,6 +274,11 @@ func (a *Agent) withCurrentSecrets(ctx context.Context, earlier *report.Report) 
 	a.observeSecrets(ctx, f)
 	s.assessSecretServices(f)
 	s.assessUnsealing(f)
+	return s
+}
+
+// withCurrentSecrets returns a copy of an earlier report with the secrets and the alarm from s.
+func (a *Agent) withCurrentSecrets(s *State, earlier *report.Report) *report.Report {
 	r := *earlier
 	r.Secrets = s.secretReportEntries()
 	if old, _ := r.Alarm(string(AlarmSecret)); old.Level == s.Level.String() || old.Level == "" && s.Level == alarm.None {

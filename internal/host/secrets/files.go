@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -95,10 +96,11 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 	}
 	defer dir.Close()
 	toWrite, toRemove, contentChanged, err := diffFiles(dir, value)
+	dropped := strings.Join(lists.Subtract(toRemove, tempFileName), ", ")
 	if err == nil && contentChanged {
 		err = m.updateProgress(value.Name, func(p *deliveryProgress) {
 			p.Writing = true
-			p.DroppedKeys = strings.Join(toRemove, ", ")
+			p.DroppedKeys = dropped
 		})
 	}
 	if err != nil {
@@ -113,6 +115,9 @@ func (m *Manager) writeFiles(value secretValue, copyDigest string, scheduleReloa
 		if err := dir.Remove(name); err != nil {
 			return err
 		}
+	}
+	if dropped != "" {
+		m.Log.Warn("deleted the files of keys that the secret no longer has", "secret", value.Name, "keys", dropped)
 	}
 	if contentChanged {
 		m.Log.Info("secret written", "secret", value.Name, "folder", value.Dir())

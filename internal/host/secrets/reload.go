@@ -12,12 +12,17 @@ import (
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const (
 	// settleTime is the time that a unit must keep running after it gets a new value. The wait is
 	// needed because systemd considers most services started before they have read any file.
 	settleTime = time.Second
+
+	// settleTimeAfterDrop applies instead if the new value lacks keys of the old value. That is often a
+	// mistake, and worth waiting for a service that starts slowly.
+	settleTimeAfterDrop = 10 * time.Second
 
 	// reloadTimeout limits the wait for a service, because renewals are blocked in the meantime. The
 	// reload or restart itself continues after the timeout.
@@ -166,7 +171,7 @@ func (m *Manager) runServiceAction(ctx context.Context, secret *config.Secret, s
 		err = svc.Restart(ctx)
 	}
 	if err == nil && secret.Service.Unit != "" {
-		err = checkStillRunning(ctx, svc)
+		err = checkStillRunning(ctx, secret, svc, p)
 	}
 	if err == nil {
 		m.Log.Info("notified a service of a changed secret", "secret", secret.Name, "service", svc.Name(), "action", secret.Service.Action)
@@ -207,18 +212,48 @@ func startIfStopped(ctx context.Context, svc service.Controller) error {
 }
 
 // checkStillRunning returns an error if a unit fails or restarts right after its reload.
-func checkStillRunning(ctx context.Context, svc service.Controller) error {
+func checkStillRunning(ctx context.Context, secret *config.Secret, svc service.Controller, p deliveryProgress) error {
+	duration := settleTime
+	if p.DroppedKeys != "" {
+		duration = settleTimeAfterDrop
+	}
+	restartsBefore, err := automaticRestarts(ctx, svc)
+	if err != nil {
+		return err
+	}
 	select {
-	case <-time.After(settleTime):
+	case <-time.After(duration):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	status, err := service.StatusOf(ctx, svc)
-	if err != nil || status.Activity != service.Failed && status.Activity != service.Starting {
+	if err != nil {
 		return err
 	}
-	if err := svc.Alive(ctx); err != nil {
-		return fmt.Errorf("after loading the new value: %w", err)
+	if status.Activity == service.Failed || status.Activity == service.Starting {
+		if err := svc.Alive(ctx); err != nil {
+			return fmt.Errorf("after loading the new value: %w", err)
+		}
 	}
-	return nil
+	if secret.Service.Action == config.ActionReload { // a service may reload by exiting
+		return nil
+	}
+	restarts, err := automaticRestarts(ctx, svc)
+	if restarts > restartsBefore {
+		return errhint.Errorf(termsafe.Command("journalctl", "-u", svc.Name()), "%s exited after loading the new value, and systemd restarted it", svc.Name())
+	}
+	return err
+}
+
+// automaticRestarts returns how often systemd has restarted a service by itself. A unit that keeps
+// crashing is active for most of the time, so its state does not show that.
+func automaticRestarts(ctx context.Context, svc service.Controller) (uint32, error) {
+	if _, isUnit := svc.(*service.Unit); !isUnit {
+		return 0, nil
+	}
+	states, err := service.States(ctx, []string{svc.Name()})
+	if err != nil || len(states) == 0 {
+		return 0, err
+	}
+	return states[0].Restarts, nil
 }
