@@ -93,6 +93,20 @@ func TestRevokeReportsCertificateThatIsOnNoCRL(t *testing.T) {
 	}
 }
 
+func TestRevokeUsesRoleWithDNSNameOnlyIfHostMayUseIt(t *testing.T) {
+	const role = "lost.example.test"
+	f := newRevokeFleet(t)
+	own := f.install(f.Enrol("lost", "nginx"), "lost.test")
+	f.WritePKIRole(fleettest.PKIPath, role, []string{"mail.test"}, nil)
+	mail := fmt.Sprint(f.Write(fleettest.PKIPath+"/issue/"+role, map[string]any{"common_name": "mail.test"})["serial_number"])
+	f.quarantine("lost", wantedLists{unexplained: []string{mail}})
+	f.wantCRL(fleettest.PKIPath, own)
+
+	f.Write("sys/policies/acl/omen-host-lost", map[string]any{"policy": `path "pki_int/sign/lost.*" { capabilities = ["update"] }`})
+	f.quarantine("lost", wantedLists{})
+	f.wantCRL(fleettest.PKIPath, own, mail)
+}
+
 func TestRevokeAfterNameMovedAway(t *testing.T) {
 	f := newRevokeFleet(t)
 	lost, next := f.Enrol("lost", "nginx"), f.Enrol("next", "nginx")

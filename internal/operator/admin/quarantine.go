@@ -93,7 +93,7 @@ func Remove(bao *openbao.Client, names ...string) *plan.Plan {
 // its identity.
 func removeHost(p *plan.Plan, h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
 	for _, r := range roles {
-		if isOtherClientsRole(p.Bao, r) {
+		if p.Bao.IsOtherClientsRole(r) {
 			p.Notef("%s stays, because omen did not create it. If only %s used it, delete it: %s", r.Path(), h.Name, openbao.Delete(r.Path()))
 			continue
 		}
@@ -116,15 +116,6 @@ func removeHost(p *plan.Plan, h openbao.Host, roles []*pkirole.Role, bans func()
 		}
 	}
 	removeIdentity(p, h)
-}
-
-// isOtherClientsRole reports whether a role only happens to start with a host's name. That is the case
-// if it is named like web3.example.test, and the host's policy does not mention it.
-func isOtherClientsRole(bao *openbao.Client, r *pkirole.Role) bool {
-	if !strings.Contains(r.Program(), ".") {
-		return false
-	}
-	return !strings.Contains(bao.PolicyText(attest.HostPolicy(r.Host())), r.Mount+"/sign/"+r.Name+`"`)
 }
 
 // removeUnusedLoginKey adds the step that deletes the login key of a host that never enrolled.

@@ -34,6 +34,10 @@ func (s selection) readsByName() bool { return !s.isFleet && len(s.names) <= max
 
 // readRoles reads the PKI roles of the selected hosts.
 func (s selection) readRoles(bao *openbao.Client, mounts []string) []*pkirole.Role {
+	return slices.DeleteFunc(s.readRolesByPrefix(bao, mounts), bao.IsOtherClientsRole)
+}
+
+func (s selection) readRolesByPrefix(bao *openbao.Client, mounts []string) []*pkirole.Role {
 	if s.readsByName() {
 		return slices.Concat(openbao.ParallelMap(s.names, func(host string) []*pkirole.Role { return bao.HostRoles(mounts, host) })...)
 	}
