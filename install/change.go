@@ -27,6 +27,7 @@ type change struct {
 	missingLinks    []record.Link             // symlinks to CA bundles that do not exist yet
 	dropIns         []keylime.DropIn          // Keylime drop-ins of the next generation
 	settingChanges  []keylime.Change          // file changes that write the drop-ins
+	removals        []componentRemoval        // Keylime components that the next generation no longer has
 	uuidDropIn      *keylime.DropIn           // drop-in of an agent that switches to an EK-derived UUID, or nil
 	toRestart       []*managedService         // services that have something new to load, in restart order
 	restartBlocked  map[*managedService]error // services that must not be restarted, with the reason
@@ -87,7 +88,8 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 			return nil, err
 		}
 	}
-	if c.next, err = composeGeneration(hs, old); err != nil {
+	c.removals = planRemovals(ctx, hs)
+	if c.next, err = composeGeneration(hs, withoutRemoved(old, c.removals)); err != nil {
 		return nil, err
 	}
 	if len(hs.dropIns) == 0 {
@@ -97,8 +99,13 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 	if err := c.planAttestation(ctx, hs); err != nil {
 		return nil, err
 	}
-	c.settingChanges, err = prepareSettings(hs, c.dropIns, nil)
-	return old, err
+	if c.settingChanges, err = prepareSettings(hs, c.dropIns, nil); err != nil {
+		return nil, err
+	}
+	for _, removal := range c.removals {
+		c.settingChanges = append(c.settingChanges, removal.settings)
+	}
+	return old, nil
 }
 
 // planAttestation adds the attestation settings to the drop-ins. It only logs conflicts with the
@@ -124,12 +131,7 @@ func (c *change) planAttestation(ctx context.Context, hs *hostState) error {
 
 // plannedSettings returns the settings that a component's drop-in will contain after the change.
 func (c *change) plannedSettings(component string) []keylime.Setting {
-	for _, dropIn := range c.dropIns {
-		if dropIn.Profile.Component == component {
-			return dropIn.Settings
-		}
-	}
-	return nil
+	return dropInSettings(c.dropIns, component)
 }
 
 // planPreviousGeneration plans a switch to an earlier generation and to the Keylime settings that
@@ -388,6 +390,10 @@ func (c *change) close(hs *hostState) error {
 	current, err := hs.store.Current()
 	if err == nil && current == c.next.number {
 		err = hs.store.Prune(current, hs.lastVerified.number, hs.original.Generation())
+		for _, removal := range c.removals {
+			restrictErr := removal.restrictPreviousFiles(hs)
+			err = errors.Join(err, restrictErr)
+		}
 	}
 	if c.liveDir != nil {
 		err = errors.Join(err, c.liveDir.Close())

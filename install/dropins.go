@@ -95,6 +95,15 @@ func hasDropIn(dropIns []keylime.DropIn, component string) bool {
 	return slices.ContainsFunc(dropIns, func(d keylime.DropIn) bool { return d.Profile.Component == component })
 }
 
+func dropInSettings(dropIns []keylime.DropIn, component string) []keylime.Setting {
+	for _, dropIn := range dropIns {
+		if dropIn.Profile.Component == component {
+			return dropIn.Settings
+		}
+	}
+	return nil
+}
+
 // maxConfigSize is the maximum size of a configuration file, in bytes.
 const maxConfigSize = 1 << 20
 

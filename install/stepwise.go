@@ -17,7 +17,8 @@ type Change struct {
 
 // Install writes items as a new generation and makes it current. Services keep using the files that
 // they have loaded until [Change.Reload] is called. An item without a chain and a key is carried
-// over if it is already installed.
+// over if it is already installed. A stopped Keylime component that has no item gets its original
+// files and settings back.
 //
 // If Install returns an error, the files that services read are unchanged. Otherwise the returned
 // Change holds the install lock until it is closed.

@@ -111,6 +111,7 @@ func checkUnused(c *config.Certificate, f useFacts) error {
 }
 
 // UninstallCertificates restores the original files of each set that has only the named certificates.
+// If Keylime's set keeps other certificates, their renewal removes the named ones.
 func (a *Agent) UninstallCertificates(ctx context.Context, names []string) error {
 	for _, s := range a.sets() {
 		if len(s.certs) == 0 || slices.ContainsFunc(s.names(), func(name string) bool { return !slices.Contains(names, name) }) {
