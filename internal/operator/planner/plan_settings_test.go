@@ -65,6 +65,10 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 		"renamed profile":       {before: plain, after: "apache = ['a.test', 'b.test']", options: prune, want: "first [] [] last [bao delete pki_int/roles/a.nginx", unwanted: "no longer"},
 		"rename, no SSH":        {before: plain, after: "apache = 'a.test'", options: Options{Prune: true, NoSSH: true}, want: "no longer signs b.test", unwanted: "bao delete"},
 		"moved name":            {before: plain, after: "nginx = 'a.test'\n[host.b]\nnginx = 'b.test'", want: "handovers [{b.test b ", unwanted: "{a.test"},
+		"last service moved":    {before: plain, after: "[host.b]\nnginx = 'b.test'", want: "can still request a.test", unwanted: "renew nginx"},
+		"one service moved":     {before: plain + "apache = 'c.test'", after: "apache = 'c.test'\n[host.b]\nnginx = 'b.test'", want: "renew nginx", unwanted: "--remove"},
+		"named, no service":     {before: plain, options: Options{NamedHosts: []string{"a"}}, want: "joins false", unwanted: "renew nginx"},
+		"last service pruned":   {before: plain, options: prune, want: "flags [--remove=nginx", unwanted: "renew nginx"},
 		"killed join":           {before: plain + "apache = 'c.test'", after: plain, options: prune, change: killedJoin, want: "flags [--remove=apache --settings=- --prune]", unwanted: "nginx:"},
 		"killed join, no prune": {before: plain + "apache = 'c.test'", after: plain + "[host.b]\napache = 'c.test'", change: killedJoin, want: "flags [--settings=-]", unwanted: "--remove"},
 		"successor not in use": {before: plain + "apache = 'a.test'", after: plain, options: prune, change: func(o *Observed) {
@@ -96,7 +100,7 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 				got += fmt.Sprint(m.Requests)
 			}
 			for _, d := range diff.Hosts {
-				got += fmt.Sprintln(d, "flags", d.JoinFlags, "first", requestsIn(d, Withdraw), effectsOf(d), "last", requestsIn(d, Retire), "handovers", d.Handovers)
+				got += fmt.Sprintln(d, "flags", d.JoinFlags, "first", requestsIn(d, Withdraw), effectsOf(d), "last", requestsIn(d, Retire), "handovers", d.Handovers, "joins", d.RunsJoin())
 				got += fmt.Sprint(lists.Filter(requestsIn(d, Grant), func(c openbao.Change) bool { return strings.Contains(c.Path, "/roles/") }))
 			}
 			if !strings.Contains(got, tc.want) || strings.Contains(got, tc.unwanted) {

@@ -52,6 +52,11 @@ func (p *hostPlanner) decideVisit(roles *rolePlan, boot *BootPlan, drift *driftC
 	}
 	v.removals = lists.Union(v.removals, p.unreportedRemovals(roles)...)
 	v.joins = p.runsJoin(v)
+	if !p.firstJoin && p.hasEmptyJoinCommand(v) {
+		v.rejoin = false
+		v.joins = false
+		v.renewals = nil
+	}
 	v.isRequired = p.requiresSSH(v)
 	v.connects = p.hasReasonToConnect(v, boot)
 	drift.markPlannedDrifts(v)
@@ -102,6 +107,12 @@ func (p *hostPlanner) runsJoin(v visit) bool {
 		return false
 	}
 	return p.isNamed
+}
+
+// hasEmptyJoinCommand reports whether the join command, which also runs the renewals, would name nothing
+// to add or remove. omen-agent rejects such a command. The host's certificates then wait for --prune.
+func (p *hostPlanner) hasEmptyJoinCommand(v visit) bool {
+	return len(slices.Concat(p.host.JoinArgs(), v.negatedArgs, p.joinFlags(v))) == 0
 }
 
 func (p *hostPlanner) requiresSSH(v visit) bool {
