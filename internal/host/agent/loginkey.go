@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
@@ -63,11 +64,11 @@ func (a *Agent) recordLoginKeyState(session *bao.Session) {
 	}
 }
 
-// raiseLoginKeyAlarms reports a login key that no longer keeps other users from logging in.
+// raiseLoginKeyAlarms reports a login key that is lost, or that no longer keeps other users from logging in.
 func (a *Agent) raiseLoginKeyAlarms(s *State) {
 	switch s.saved.LoginKey {
 	case loginkey.Required:
-		if err := loginkeyfile.CheckPrivate(a.loginKeyFile()); err != nil {
+		if err := loginkeyfile.Check(a.loginKeyFile()); err != nil {
 			s.raise(AlarmSetup, alarm.Warning, "", err.Error()+"; "+errhint.Of(err))
 		}
 	case loginKeyEnded:
@@ -81,7 +82,10 @@ func (a *Agent) raiseLoginKeyAlarms(s *State) {
 func (a *Agent) refreshLoginKeyAlarm(s *State) {
 	if current := a.loadState().LoginKey; current != s.saved.LoginKey {
 		s.saved.LoginKey = current
-		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool { return entry.Kind == AlarmLoginKey })
+		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool {
+			isAboutFile := entry.Kind == AlarmSetup && strings.Contains(entry.Reason, loginkeyfile.Path)
+			return isAboutFile || entry.Kind == AlarmLoginKey
+		})
 		a.raiseLoginKeyAlarms(s)
 	}
 }

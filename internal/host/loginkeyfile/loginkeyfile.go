@@ -44,6 +44,16 @@ func Load(path string) (ed25519.PrivateKey, error) {
 	return nil, fmt.Errorf("%s: %w", path, errDamaged)
 }
 
+// Check returns an error if the key at path is known to be missing, damaged or open to other users.
+func Check(path string) error {
+	key, err := Load(path)
+	clear(key)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errDamaged) {
+		return errhint.Errorf(`an operator can record a new key with "omen apply HOST"`, "this host cannot log in, because %s is missing or damaged", path)
+	}
+	return CheckPrivate(path)
+}
+
 // CheckPrivate returns an error if the key at path is known to be open to other users.
 func CheckPrivate(path string) error {
 	if info, err := os.Stat(path); err == nil && !isPrivate(path, info) {
