@@ -37,7 +37,7 @@ func (e *keylimeEnv) attestFreshHosts(n keylimeNode, fleet string) (uuid string)
 	e.mustRun("omen init --yes --virtual-roots vendor.pem")
 	e.WriteFile("/root/fleet.toml", fleet)
 	e.expect(10, "omen apply --yes --wait 30s", `node1 .* the verifier has no runtime policy "base"`,
-		"keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json")
+		"omen runtime-policy create base SOURCE")
 	e.expect(0, verifierAgentCommand, `"uuids": \[\]`)
 
 	e.mustRun("keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy policy.json")

@@ -340,8 +340,9 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 	case keylimestate.CauseNoPolicy:
 		a.setHint("Set attest to the name of a runtime policy in the fleet file.", "omen apply")
 		if e.Settings != nil && e.Settings.Policy != "" {
-			a.setHint("Correct the policy name in the fleet file, or store the policy by running this command on the tenant's host. Omen then adds the Keylime agent by itself.",
-				termsafe.Command("keylime_tenant", "-c", "addruntimepolicy", "--runtime-policy-name", e.Settings.Policy, "--runtime-policy", "POLICY.json"))
+			a.setHint("Correct the policy name in the fleet file, or create the policy on the tenant's host, from a trusted image and the packages installed since. "+
+				`If you have it as a JSON file, use "keylime_tenant -c addruntimepolicy" instead. Omen then adds the Keylime agent by itself.`,
+				termsafe.Command("omen", "runtime-policy", "create", e.Settings.Policy, "SOURCE"))
 		}
 	case keylimestate.CauseAddressMismatch:
 		a.setHint("Correct the host's address in the fleet file, or contact_ip in its /etc/keylime/agent.conf.", "")

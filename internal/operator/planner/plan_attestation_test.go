@@ -160,7 +160,7 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 		{attest: true, status: keylimestate.Status{State: keylimestate.TimedOut}, want: "omen-agent doctor"},
 		{attest: true, status: keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, want: "keylime_tenant -c regdelete --uuid b"},
 		{attest: true, status: keylimestate.Status{State: keylimestate.NotAdded, Cause: keylimestate.CauseNoPolicy},
-			want: "keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy POLICY.json"},
+			want: "omen runtime-policy create base SOURCE"},
 	} {
 		tc.status.UUID = "u"
 		record := keylimestate.Record{Status: tc.status}
