@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -23,6 +25,8 @@ func serviceChecks() []Check {
 	}}
 }
 
+const closedPortHint = "check that the service is running, and listens on that address. If it listens elsewhere, set probe in [certificate.service]"
+
 func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 	var findings []install.Finding
 	for _, s := range env.certificateSets() {
@@ -33,7 +37,10 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 			return warningResult(f.Certificate, "", "%s", f.Warning)
 		}
 		if (f.PortClosed() || errors.Is(f.Err, service.ErrNotRunning)) && env.isStopped(ctx, f.Certificate) {
-			return warningResult(f.Certificate, env.Hint(f.Err), "%s: %v", f.Check, f.Err)
+			return warningResult(f.Certificate, cmp.Or(env.Hint(f.Err), "start the service when you need it"), "%s: %v", f.Check, f.Err)
+		}
+		if f.PortClosed() {
+			return problemResult(f.Certificate, cmp.Or(errhint.Of(f.Err), closedPortHint), "%s: %v", f.Check, f.Err)
 		}
 		if f.Err != nil {
 			return problemResult(f.Certificate, env.Hint(env.agent.ExplainFinding(f)), "%s: %v", f.Check, f.Err)

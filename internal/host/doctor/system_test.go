@@ -186,5 +186,9 @@ var serviceCheckTests = map[string]func(*testing.T){
 		must.OK(t, err)
 		h.writeFile("var/lib/omen-agent/web/current/web.crt", h.ca.issueLeaf(key.(*ecdsa.PrivateKey), "web.keylime.test", serverAuth, nil), 0o644)
 		h.wantResult("served", Problem, "is installed")
+		h.stopWeb()
+		if results := h.runCheck("served"); !strings.Contains(fmt.Sprint(results), "set probe") {
+			t.Errorf("wrong hint for a closed port: %+v", results)
+		}
 	},
 }

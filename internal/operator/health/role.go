@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/wildcard"
 )
 
@@ -29,7 +30,7 @@ func (c *checker) checkRoles(h *host) {
 			mount := planner.MountOf(h.joinDoc, reported.Name)
 			if slices.Contains(c.Mounts, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
-					withHint("If the certificate is no longer needed, add --prune to remove it from the host.").withCommand(applyCommand)
+					withHint(missingRoleHint(h.Name)).withCommand(applyCommand)
 			}
 			continue
 		}
@@ -37,6 +38,12 @@ func (c *checker) checkRoles(h *host) {
 			c.checkRole(h, cert)
 		}
 	}
+}
+
+// missingRoleHint also covers a prune that has deleted the role, and has kept the files of a running service.
+func missingRoleHint(hostName string) string {
+	return "If the certificate is no longer needed, add --prune to remove it from the host. " +
+		`If a prune has kept its files, remove them from the service's configuration, and run "` + termsafe.Command("omen", "apply", "--prune", "--force", hostName) + `".`
 }
 
 // isManaged reports whether omen writes a certificate's PKI role. For any other role, agent.toml determines
