@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -58,6 +59,21 @@ func (a *applier) repairServices(ctx context.Context, h *fleet.Host, d *planner.
 	if err != nil {
 		return served, errhint.Errorf(errhint.Of(err), "the plan is applied, but a second step to repair %s has failed: %w", strings.Join(repair.Renewals, ", "), err)
 	}
-	r.Notes = append(r.Notes, "renewed "+strings.Join(repair.Renewals, ", ")+" to repair a failed service")
+	for _, c := range repaired {
+		if slices.Contains(repair.Renewals, c.Certificate) {
+			r.Notes = append(r.Notes, describeRepair(c))
+		}
+	}
 	return repaired, nil
+}
+
+// describeRepair describes a renewal for a failed service, given the certificate's state afterwards.
+func describeRepair(c remote.InstalledCertificate) string {
+	switch {
+	case c.Observed == observed.InUse, c.Observed == observed.Installed:
+		return "renewed " + c.Certificate + " to repair a failed service"
+	case c.Observed.HasFailed():
+		return "renewed " + c.Certificate + ", but its service still fails"
+	}
+	return "renewed " + c.Certificate + ", because its service had failed"
 }
