@@ -31,8 +31,11 @@ renewals. The exit code is 1 if any host has not renewed.`
 
 // renewResult is an element of the JSON output of "omen renew".
 type renewResult struct {
-	Host  string `json:"host"`
-	Error string `json:"error,omitempty"`
+	Host     string   `json:"host"`
+	Error    string   `json:"error,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+
+	err error
 }
 
 // Run makes the hosts renew. They take turns, so that the servers behind a load balancer do not all
@@ -50,10 +53,9 @@ func (c *renewCommand) Run(s *session) error {
 	var failed []string
 	for _, name := range lists.Union(nil, c.Hosts...) {
 		termsafe.Fprintf(s.stderr, "Renewing on %s...\n", name)
-		result := renewResult{Host: name}
-		if err := renewUnlessPaused(s.ctx, client, file.Find(name)); err != nil {
-			termsafe.Fprintf(s.stderr, "%s: %s", name, termsafe.Text(formatFailure(&rollout.Result{Err: err})))
-			result.Error = err.Error()
+		result := renewHost(s.ctx, client, file.Find(name))
+		if result.err != nil {
+			termsafe.Fprintf(s.stderr, "%s: %s", name, termsafe.Text(formatFailure(&rollout.Result{Err: result.err})))
 			failed = append(failed, name)
 		}
 		results = append(results, result)
@@ -72,6 +74,7 @@ func printRenewals(w io.Writer, results []renewResult) {
 		if r.Error == "" {
 			termsafe.Fprintf(w, "%s has renewed its certificates\n", r.Host)
 		}
+		printEach(w, "  warning: %s\n", r.Warnings)
 	}
 }
 
@@ -92,11 +95,11 @@ func (f renewFlags) runPlanAndRenew(s *session, p *plan.Plan, yes bool, names []
 		return err
 	}
 	client := &remote.Client{OnWait: s.printWait}
-	for i, err := range openbao.ParallelMap(hosts, func(h *fleet.Host) error { return renewUnlessPaused(s.ctx, client, h) }) {
-		if name := hosts[i].Name; err != nil {
-			termsafe.Fprintf(s.stderr, "note: %s has not renewed: %s. To check and repair it, run: %s\n", name, err, termsafe.Command("omen", "apply", name))
-		} else {
-			termsafe.Fprintf(s.stderr, "%s has renewed its certificates\n", name)
+	results := openbao.ParallelMap(hosts, func(h *fleet.Host) renewResult { return renewHost(s.ctx, client, h) })
+	printRenewals(s.stderr, results)
+	for _, r := range results {
+		if r.err != nil {
+			termsafe.Fprintf(s.stderr, "note: %s has not renewed: %s. To check and repair it, run: %s\n", r.Host, r.err, termsafe.Command("omen", "apply", r.Host))
 		}
 	}
 	return nil
@@ -115,9 +118,17 @@ func (f renewFlags) reachableHosts(s *session, names []string) (hosts []*fleet.H
 	return hosts
 }
 
-func renewUnlessPaused(ctx context.Context, client *remote.Client, h *fleet.Host) error {
+func renewHost(ctx context.Context, client *remote.Client, h *fleet.Host) renewResult {
+	warnings, err := renewUnlessPaused(ctx, client, h)
+	if err != nil {
+		return renewResult{Host: h.Name, Error: err.Error(), err: err}
+	}
+	return renewResult{Host: h.Name, Warnings: warnings}
+}
+
+func renewUnlessPaused(ctx context.Context, client *remote.Client, h *fleet.Host) (warnings []string, err error) {
 	if h.SSHSetting == fleet.Off {
-		return errhint.Errorf("run this on the host: omen-agent renew", "the fleet file has ssh = false for the host")
+		return nil, errhint.Errorf("run this on the host: omen-agent renew", "the fleet file has ssh = false for the host")
 	}
 	if !h.SSH.ExplicitUser && !remote.IsLocal(h.SSH) {
 		h.SSH.User = client.User(ctx, h.SSH.Host)
@@ -125,10 +136,10 @@ func renewUnlessPaused(ctx context.Context, client *remote.Client, h *fleet.Host
 	defer client.Disconnect(ctx, h)
 	stopped, err := client.IsAgentStopped(ctx, h)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if stopped {
-		return errhint.Errorf("unless renewals are paused on purpose, start it with: "+termsafe.Command("omen", "apply", h.Name), "omen-agent.service is stopped")
+		return nil, errhint.Errorf("unless renewals are paused on purpose, start it with: "+termsafe.Command("omen", "apply", h.Name), "omen-agent.service is stopped")
 	}
-	return client.Renew(ctx, h)
+	return client.RenewAll(ctx, h)
 }

@@ -125,3 +125,15 @@ esac`)
 	must.OK(t, new(Client).Renew(t.Context(), server.host, "nginx"))
 	checkError(t, new(Client).Renew(t.Context(), server.host, "nginx"), "no space", "")
 }
+
+func TestRenewalWarnsAboutUnverifiedCertificates(t *testing.T) {
+	for output, want := range map[string]int{
+		`{"renewed": ["nginx"]}`: 0,
+		`{"not_proven": [{"certificate": "nginx", "reason": "refused"}]}`: 1,
+		"not JSON": 1,
+	} {
+		if got := renewalWarnings([]byte(output)); len(got) != want {
+			t.Errorf("%s: got %q, want %d warnings", output, got, want)
+		}
+	}
+}

@@ -49,6 +49,7 @@ type InstalledCertificate struct {
 	Hint             string    `json:"remedy,omitempty"`      // suggested fix, such as configuration lines to add
 	KeptReason       string    `json:"not_removed,omitempty"` // why the host has refused to prune it
 	StartedUnit      string    `json:"started,omitempty"`     // its unit, if that was stopped before the join
+	DeletionNote     string    `json:"-"`                     // which of its files the join has deleted
 
 	Observed observed.State `json:"observed,omitempty"`
 }
@@ -142,6 +143,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 	var result struct {
 		Observed     map[string]observed.State `json:"observed"`
 		Kept         map[string]string         `json:"kept"`
+		Deleted      map[string]string         `json:"deleted"`
 		Profiles     map[string]string         `json:"profiles"`
 		Started      map[string]string         `json:"started"`
 		Already      bool                      `json:"already"`
@@ -169,6 +171,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 		}
 		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter, Observed: result.Observed[cert.Name]}
 		installed.KeptReason = termsafe.ShortLine(result.Kept[cmp.Or(result.Profiles[cert.Name], cert.Name)], maxMessageBytes)
+		installed.DeletionNote = termsafe.ShortLine(result.Deleted[cert.Name], maxMessageBytes)
 		installed.StartedUnit = termsafe.ShortLine(result.Started[cert.Name], maxMessageBytes)
 		for _, unverified := range result.Unverified {
 			if unverified.Certificate == cert.Name {
@@ -198,7 +201,7 @@ func explainOldAgent(err error) error {
 	return errhint.Errorf("upgrade omen-agent on the host. It is too old for attest, push_agent and agent_version", "%w", err)
 }
 
-// renewScript passes its arguments, which select certificates, to "omen-agent renew". If that fails
+// renewScript passes its arguments to "omen-agent renew". If that fails
 // with a usage error, it renews all certificates, because agent.toml may use different names for
 // them.
 const renewScript = `omen-agent renew "$@" || { code=$?; [ $code = 2 ] && [ $# -gt 0 ] || exit $code; omen-agent renew; }`
@@ -211,13 +214,44 @@ func (c *Client) Renew(ctx context.Context, h *fleet.Host, certificates ...strin
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
+	_, err := c.runRenew(ctx, h, flags...)
+	return err
+}
+
+// RenewAll is like [Client.Renew] for all certificates. It returns a warning for each certificate that the
+// host could not verify.
+func (c *Client) RenewAll(ctx context.Context, h *fleet.Host) (warnings []string, err error) {
+	output, err := c.runRenew(ctx, h, "--output=json")
+	if err != nil {
+		return nil, err
+	}
+	return renewalWarnings(output), nil
+}
+
+func renewalWarnings(output []byte) (warnings []string) {
+	var outcome struct {
+		Unverified []struct {
+			Certificate string `json:"certificate"`
+			Reason      string `json:"reason"`
+		} `json:"not_proven"`
+	}
+	if err := json.Unmarshal(output, &outcome); err != nil {
+		return []string{"cannot tell whether its services use the new certificates, because the output of omen-agent is unreadable"}
+	}
+	for _, u := range outcome.Unverified {
+		warnings = append(warnings, termsafe.ShortLine(u.Certificate+" is installed, but not verified: "+u.Reason, maxMessageBytes))
+	}
+	return warnings
+}
+
+func (c *Client) runRenew(ctx context.Context, h *fleet.Host, flags ...string) ([]byte, error) {
 	for delay := time.Second; ; delay *= 2 {
-		_, err := c.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
+		output, err := c.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
 		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || delay > time.Minute {
-			return err
+			return output, err
 		}
 		if !openbao.Sleep(ctx, delay) {
-			return err
+			return nil, err
 		}
 	}
 }
