@@ -163,6 +163,9 @@ func printJoinResult(w io.Writer, result *join.Result) {
 	for _, name := range slices.Sorted(maps.Keys(result.Kept)) {
 		termsafe.Fprintf(w, "%s\twas not removed: %s\n", name, result.Kept[name])
 	}
+	for _, name := range slices.Sorted(maps.Keys(result.Deleted)) {
+		termsafe.Fprintf(w, "%s\t%s\n", name, result.Deleted[name])
+	}
 	for _, unit := range slices.Compact(slices.Sorted(maps.Values(result.Started))) {
 		termsafe.Fprintf(w, "started %s, which was stopped\n", unit)
 	}

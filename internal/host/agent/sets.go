@@ -83,7 +83,7 @@ func (a *Agent) CheckFolders() error {
 	installed, _ := a.installer.Sets() // an unreadable set has its own alarm
 	for _, s := range installed {
 		if c := a.certificate(s.Name); c != nil && c.Profile == config.General && c.Files.Folder != s.Folder {
-			return errhint.Errorf(`set directory = "`+s.Folder+`" again. To move the files, set directory in fleet.toml, stop the service, and run "omen apply --prune"`,
+			return errhint.Errorf(`set directory = "`+s.Folder+`" again. To move the files, set directory in fleet.toml, stop the service, point it at the new directory, and run "omen apply --prune"`,
 				"%s is installed in %s: %w", s.Name, s.Folder, install.ErrMoved)
 		}
 	}

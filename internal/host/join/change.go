@@ -65,9 +65,10 @@ type change struct {
 	renew []string
 	// vacate lists unused certificates that must be deleted first, because they move or are in the way.
 	vacate []string
-	remove []string          // certificates to delete once everything else has succeeded
-	kept   map[string]string // see [Result.Kept]
-	units  []string          // systemd units that the change may reload, restart or start
+	remove []string              // certificates to delete once everything else has succeeded
+	kept   map[string]string     // see [Result.Kept]
+	paths  map[string]pathChange // keyed by certificate
+	units  []string              // systemd units that the change may reload, restart or start
 }
 
 // computeChange compares what was applied last, what the request wants, and what the host has. It reads
@@ -93,6 +94,7 @@ func computeChange(want request, has facts) (*change, error) {
 	if err := checkUniqueNames(has, c.config); err != nil {
 		return nil, err
 	}
+	c.planPathChanges(has, before)
 	if err := c.planDeletions(want, has, before, r.certificates); err != nil {
 		return nil, err
 	}

@@ -162,12 +162,13 @@ func (c *change) planDeletions(want request, has facts, before *config.Config, r
 		if !c.leavesFilesBehind(&old, has) {
 			continue
 		}
+		hint := "to move the files, stop the service, " + c.paths[old.Name].edit + " in its configuration, and run " + has.applyCommand("--prune")
 		if !want.Prune {
-			err := errhint.Errorf("to delete those files, stop the service, and run "+has.applyCommand("--prune"), "%s is installed in %s: %w", old.Name, old.Files.Folder, install.ErrMoved)
+			err := errhint.Errorf(hint, "%s is installed in %s: %w", old.Name, old.Files.Folder, install.ErrMoved)
 			return step.Wrap(agent.StepInstall, "", err)
 		}
 		if err := checkDeletable(want, has, nil, old); err != nil {
-			return fmt.Errorf("cannot move the certificate %s: %w", old.Name, err)
+			return errhint.Errorf(hint, "cannot move the certificate %s: %w", old.Name, err)
 		}
 		c.vacate = append(c.vacate, old.Name)
 	}

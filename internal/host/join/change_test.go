@@ -97,11 +97,13 @@ func TestComputeChange(t *testing.T) {
 		"remove, about to start":  {withoutShop + " store", "profile.store.service.unit = 'shop'", "prune remove=shop", nil, "renew=[store] vacate=[] remove=[]"},
 		"replace Keylime's set":   {"shop tls-client registrar", shopSettings, "prune remove=tenant", nil, "vacate=[tenant] remove=[]"},
 
-		"move":             {all, moved, "prune", nil, "renew=[shop] vacate=[shop]"},
-		"move needs prune": {all, moved, "force", nil, `"omen apply --prune web"`},
-		"move, running":    {all, moved, "prune", running, "cannot move"},
-		"move, presented":  {all, moved, "prune force", presented, "cannot move"},
-		"move, no files":   {all, moved, "", func(f *facts) { f.installed = nil }, "renew=[shop] vacate=[]"},
+		"move":                     {all, moved, "prune", nil, "renew=[shop] vacate=[shop]"},
+		"move needs prune":         {all, moved, "force", nil, `"omen apply --prune web"`},
+		"move, running":            {all, moved, "prune", running, "cannot move"},
+		"move, presented":          {all, moved, "prune force", presented, "cannot move"},
+		"move names paths":         {all, moved, "", nil, "stop the service, replace /etc/shop with /etc/moved in its configuration"},
+		"refused move names paths": {all, moved, "prune", presented, "replace /etc/shop with /etc/moved"},
+		"move, no files":           {all, moved, "", func(f *facts) { f.installed = nil }, "renew=[shop] vacate=[]"},
 
 		"rename":                   {withoutShop + " store", renamed, "prune remove=shop", presented, "unset=2 renew=[shop] vacate=[] remove=[]"},
 		"rename with a new value":  {withoutShop + " store", strings.Replace(renamed, `"file"`, `"auto"`, 1), "prune remove=shop", presented, "renew=[shop]"},

@@ -66,6 +66,8 @@ type Result struct {
 	Observed map[string]observed.State `json:"observed,omitempty"`
 	// Kept explains why certificates in [Customization.Remove] were not removed, keyed by profile.
 	Kept map[string]string `json:"kept,omitempty"`
+	// Deleted describes the files that new file names or a new directory have deleted, keyed by certificate.
+	Deleted map[string]string `json:"deleted,omitempty"`
 	// Profiles holds the profile of each certificate that has another name, as after a rename.
 	Profiles map[string]string `json:"profiles,omitempty"`
 	// Started holds the units that were stopped before the join and are running now, keyed by certificate.

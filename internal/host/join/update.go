@@ -43,6 +43,7 @@ func (j *Join) updateJoinedHost(ctx context.Context, h *hostState, p *plan) (*Re
 		return nil, err
 	}
 	result.Kept = p.kept
+	result.Deleted = p.deletionNotes(updated.Outdated(updated.State()))
 	result.Started = previous.startedUnits(ctx, p.config)
 	return result, nil
 }
@@ -71,7 +72,7 @@ func (j *Join) installUpdate(ctx context.Context, h *hostState, p *plan, previou
 		return nil, err
 	}
 	if err := j.renew(ctx, a, p.renew); err != nil && (removesCertificates || !j.mayFinishLater(a, err)) {
-		return a, err
+		return a, p.explainPaths(err)
 	}
 	if err := checkChangedSecrets(a.State().Secrets, p.settings); err != nil {
 		return a, err

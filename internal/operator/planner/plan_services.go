@@ -31,11 +31,7 @@ func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
 	if p.firstJoin && r != nil {
 		step.announce(aboutServices, "the last apply failed or was interrupted. If the host did not undo its changes, their services are reloaded or restarted too")
 	}
-	var profiles []string
-	for _, cert := range p.host.Certificates() {
-		profiles = append(profiles, cert.Profile)
-	}
-	resolved, err := fleet.ResolveSettings(p.host.Settings, profiles)
+	resolved, err := fleet.ResolveSettings(p.host.Settings, p.profiles())
 	if err != nil {
 		p.Add(p.host.LineOf(""), "", "%v", err)
 		return

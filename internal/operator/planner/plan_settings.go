@@ -3,6 +3,7 @@
 package planner
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/lists"
@@ -117,14 +119,57 @@ func (p *hostPlanner) describeSettings(step *Step, v visit) {
 		step.announce(aboutSettings, "leave %s to the host, where it was edited by hand", k)
 	}
 	for _, k := range slices.Concat(diff.Set.Keys(), diff.Remove) {
-		if k.Field != "directory" && k.Field != "folder" {
-			continue
-		}
 		_, isInstalled := r.Find(k.Name)
 		if isInstalled && r.Settings != nil && p.host.Runs(k.Name) {
-			step.announce(aboutSettings, "%s: another directory deletes the old files, which needs --prune and a stopped service", k.Name)
+			p.describeDeletedFiles(step, k, current[k] != "")
 		}
 	}
+}
+
+// describeDeletedFiles announces the files that an installed certificate loses if the setting k changes.
+func (p *hostPlanner) describeDeletedFiles(step *Step, k settings.Key, wasSet bool) {
+	const advice = ". First change every program that reads it"
+	_, namesFile := new(config.Certificate).FileNames()[k.Field]
+	switch {
+	case k.Sub != "files":
+	case k.Field == "directory", k.Field == "folder":
+		step.announce(aboutSettings, "%s: another directory deletes the old files, which needs --prune and a stopped service that is configured for the new directory", k.Name)
+	case !namesFile:
+	case wasSet: // the host reports only a checksum of the old name
+		step.announce(aboutSettings, "%s: delete the file that files.%s has named so far"+advice, k.Name, k.Field)
+	default:
+		if name := p.replacedProfileFile(k); name != "" {
+			step.announce(aboutSettings, "%s: delete the file %s"+advice, k.Name, name)
+		}
+	}
+}
+
+// replacedProfileFile returns the name of the profile's file that the new setting k replaces, or "".
+func (p *hostPlanner) replacedProfileFile(k settings.Key) string {
+	profiles := p.profiles()
+	i := slices.Index(profiles, k.Name)
+	if i < 0 {
+		return ""
+	}
+	earlier := maps.Clone(p.host.Settings)
+	delete(earlier, k)
+	before, err := fleet.ResolveSettings(earlier, profiles)
+	if err != nil { // the other settings need k, so the profile has no such file
+		return ""
+	}
+	after, err := fleet.ResolveSettings(p.host.Settings, profiles)
+	if err != nil { // describeServices reports it
+		return ""
+	}
+	return before.Certificates[i].DroppedFiles(&after.Certificates[i])[k.Field]
+}
+
+// profiles returns the profile of each certificate that the file lists for the host.
+func (p *hostPlanner) profiles() (profiles []string) {
+	for _, cert := range p.host.Certificates() {
+		profiles = append(profiles, cert.Profile)
+	}
+	return profiles
 }
 
 func (p *hostPlanner) describeRemoval(step *Step, name, successor string) {

@@ -57,6 +57,14 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 		"named host":    {before: plain, after: other, options: Options{NamedHosts: []string{"a"}}, change: oldPolicy, want: "common name to b.test; nginx: renew", unwanted: "lists b.test first"},
 		"same order":    {before: plain, after: plain, change: oldPolicy, want: "common names of this host", unwanted: "SSH"},
 
+		"profile's file renamed": {before: plain, after: plain + "nginx.files.combined = 'site.pem'", want: "nginx: delete the file nginx.pem.", unwanted: "--prune"},
+		"file renamed":           {before: plain + "nginx.files.key = 'a.key'", after: plain + "nginx.files.key = 'b.key'", want: "delete the file that files.key has named", unwanted: "nginx.pem"},
+		"file pruned":            {before: plain + "nginx.files.leaf = 'a.crt'", after: plain, options: prune, want: "delete the file that files.leaf has named", unwanted: "nginx.pem"},
+		"file added":             {before: plain, after: plain + "nginx.files.key = 'a.key'", want: "nginx: renew", unwanted: "delete"},
+		"same file":              {before: plain, after: plain + "nginx.files.combined = 'nginx.pem'", want: "nginx: renew", unwanted: "delete"},
+		"file of a new service":  {before: plain, after: plain + "haproxy.names = 'c.test'\nhaproxy.files.combined = 'c.pem'", want: "c.pem", unwanted: "delete"},
+		"other directory":        {before: plain, after: plain + "nginx.files.directory = '/etc/tls'", want: "configured for the new directory", unwanted: "nginx.pem"},
+
 		"lost name":             {before: plain, after: "nginx = ['a.test', 'c.test']", options: prune, want: "first [bao patch pki_int/roles/a.nginx allow_ip_sans=false allowed_domains=a.test ", unwanted: "bao delete"},
 		"name stays":            {before: plain, after: "nginx = ['a.test', 'c.test']", want: "first []", unwanted: "no longer"},
 		"lost secret":           {before: plain + "secrets = 'x'", after: plain, options: prune, want: "can no longer read the secret x", unwanted: "kv/data"},

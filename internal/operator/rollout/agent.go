@@ -71,6 +71,11 @@ func (a *applier) joinAgain(ctx context.Context, h *fleet.Host, d *planner.HostD
 	if errors.Is(err, remote.ErrUnknownFlag) {
 		served, err = a.joinOldAgent(ctx, h, d, r, flags)
 	}
+	for _, c := range served {
+		if c.DeletionNote != "" {
+			r.Notes = append(r.Notes, c.DeletionNote)
+		}
+	}
 	switch {
 	case err != nil:
 	case isNamed:

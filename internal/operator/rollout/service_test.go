@@ -3,11 +3,14 @@
 package rollout
 
 import (
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/testutil/baostub"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 func failNginx(r *testRun) {
@@ -36,4 +39,31 @@ func TestNamedHostRenewsForFailedService(t *testing.T) {
 		"just renewed":    {change: func(r *testRun) { r.diff.Renewals = []string{"nginx"} }, want: "<nil>", unwanted: "[start][join"},
 		"renewal fails":   {change: func(r *testRun) { r.fail("join --renew=nginx") }, want: "repair nginx has failed"},
 	}.run(t, failNginx, nameHost)
+}
+
+func TestRepairIsClaimedOnlyIfServiceRuns(t *testing.T) {
+	for state, tc := range map[observed.State]struct{ want, unwanted string }{
+		observed.InUse:      {"to repair", "but"},
+		observed.Installed:  {"to repair", "but"},
+		observed.Failed:     {"still fails", "repair"},
+		observed.Restarting: {"still fails", "repair"},
+		observed.Stopped:    {"renewed nginx", "repair"},
+		observed.Unknown:    {"renewed nginx", "repair"},
+	} {
+		r := newTestRun(t)
+		failNginx(r)
+		before := r.served
+		r.served = []remote.InstalledCertificate{{Certificate: "nginx", Observed: state}}
+		result := newResult(r.diff)
+		must.Get(r.applier.repairServices(t.Context(), r.host, r.diff, result, before))(t)
+		baostub.CheckText(t, strings.Join(result.Notes, "\n"), tc.want, tc.unwanted)
+	}
+}
+
+func TestResultNamesDeletedFiles(t *testing.T) {
+	r := newTestRun(t)
+	r.served = []remote.InstalledCertificate{{Certificate: "nginx", DeletionNote: "deleted nginx.pem"}}
+	result := newResult(r.diff)
+	must.OK(t, r.applier.applyHost(r.Client, r.diff, result))
+	baostub.CheckText(t, strings.Join(result.Notes, "\n"), "deleted nginx.pem", "renewed")
 }
