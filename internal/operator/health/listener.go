@@ -65,10 +65,18 @@ func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
 			withHint("Hosts need TLS 1.3, and have no client certificate. Check tls_max_version and tls_require_and_verify_client_cert.")
 	case errors.Is(r.Err, openbao.ErrNotOpenBao):
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.Address, r.Err).withHint("Check the proxy or load balancer at that address.")
+	case c.isWithdrawn(r.Address):
+		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "Some hosts still have the address %s, which is no longer published, and does not work from this machine.", r.Address).
+			withCommand(applyCommand)
 	default:
 		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.Address, r.Err).
 			withHint(`Check from a machine that can reach it. If the address is obsolete, publish the current ones with "omen init --address".`)
 	}
+}
+
+// isWithdrawn reports whether the current join document is known, and lacks an address.
+func (c *checker) isWithdrawn(address string) bool {
+	return c.current.Digest != "" && !slices.Contains(c.current.Addresses, address)
 }
 
 func (c *checker) checkListenerExpiry(hosts []*host, address string, chain []*x509.Certificate) {

@@ -77,6 +77,7 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{Problem, "refuses connections", func(f *fixture) { f.probe.Err = errors.New("tls: certificate required") }},
 		{Problem, "is not from OpenBao", func(f *fixture) { f.probe.Err = openbao.ErrNotOpenBao }},
 		{NotChecked, "cannot reach the published", func(f *fixture) { f.probe.Err = io.EOF }},
+		{NotChecked, "no longer published", func(f *fixture) { *f.probe = snapshot.Probe{Address: "https://old.test", Err: io.EOF} }},
 		{NotChecked, "loopback", func(f *fixture) { f.probe.LoopbackOnly, f.HasAllHosts = true, false }},
 		{Warning, "Hosts cannot renew after", func(f *fixture) {
 			f.probe.Chain = []*x509.Certificate{{NotBefore: f.Time.Add(-90 * day), NotAfter: f.Time.Add(day)}}

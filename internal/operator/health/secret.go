@@ -64,7 +64,7 @@ func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
 	switch code := condition.OfSecret(reported, !hasValue[own] && !hasValue[shared]); {
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
-			withHint("Store a value, or remove the secret from fleet.toml.").withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
+			withHint(`Store a value, or remove the secret from fleet.toml and run "omen apply --prune".`).withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
 	case code != "" && h.IsRestricted(): // checkRestriction reports the cause
 	case code == condition.SecretUnusable:
 		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(fetchCommand)
