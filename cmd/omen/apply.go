@@ -81,6 +81,9 @@ func (c *applyCommand) Run(s *session) error {
 	// operator can confirm them, so that scripts do not fail.
 	canConfirm := c.Yes || s.isInteractive()
 	if diff.Empty() && (len(diff.Migrations) == 0 || !canConfirm) {
+		if len(c.Package) > 0 && len(c.Hosts) == 0 {
+			termsafe.Fprintf(s.stderr, "note: no host gets the package, judging by the hosts' last reports. To reinstall or repair a host, add its name to this command\n")
+		}
 		return c.reportDrift(s, bao, r, output, diff)
 	}
 	if err := termcolor.PrintJSONOrTable(s.stderr, false, diff, printPlanToConfirm); err != nil {

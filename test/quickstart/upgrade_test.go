@@ -78,6 +78,7 @@ func (f releasedFleet) upgrade() {
 	f.web.mustRun("omen-agent login")
 
 	f.bao.runAndMatch("0", "omen apply --yes --package omen-agent_*.deb", `^web3 +upgraded omen-agent v0.2.0 → `)
+	f.bao.runAndMatch("0", "omen apply --yes --package omen-agent_*.deb", "no host gets the package")
 	f.web.runAndMatch("0", "omen-agent version", "^omen-agent "+version+"$")
 	f.restartOpenBao()
 	f.web.mustRun("omen-agent renew && omen-agent verify")
