@@ -56,7 +56,7 @@ func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
 			withHint(capitalize(openbao.PublishedAddressHint(wrongName)))
 	case errors.As(r.Err, new(*tls.CertificateVerificationError)) && d.digest == c.current.Digest:
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.Address, errors.Unwrap(r.Err)).
-			withHint("If you replaced its CA, put the new CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
+			withHint("If you replaced the certificate or its CA, put only its root CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
 	case errors.As(r.Err, new(*tls.CertificateVerificationError)):
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.Address).withCommand(applyCommand)
 	// crypto/tls does not export the error type for alerts from the peer.

@@ -46,6 +46,21 @@ func (i *initializer) serverCA() string {
 	return x509util.EncodePEM(cas...)
 }
 
+// notePinnedListeners warns if hosts will trust a listener's certificate, but no CA. That happens if
+// BAO_CACERT contains the certificate itself, as certbot's fullchain.pem does.
+func (i *initializer) notePinnedListeners() {
+	if slices.ContainsFunc(i.desired.ServerCAs(), func(c *x509.Certificate) bool { return c.IsCA }) {
+		return
+	}
+	for _, chain := range i.listenerChains {
+		if leaf := chain[0]; !bytes.Equal(leaf.RawSubject, leaf.RawIssuer) {
+			i.Notef(`hosts stop renewing when OpenBao's certificate is renewed, because BAO_CACERT has that certificate itself. ` +
+				`Point BAO_CACERT at a file with only its root CA, and run "omen init" again`)
+			return
+		}
+	}
+}
+
 // listenerCAsFromFlag parses and validates the certificates given with --listener-ca.
 func (i *initializer) listenerCAsFromFlag() []*x509.Certificate {
 	if i.opts.ListenerCAs == "" {

@@ -238,6 +238,30 @@ func TestInitRejectsShortLivedListenerFromOwnCA(t *testing.T) {
 	}
 }
 
+func TestInitWarnsIfHostsTrustOnlyListenersCertificate(t *testing.T) {
+	f := newFixture(t)
+	asLeaf := func(c *x509.Certificate) { *c = x509.Certificate{SerialNumber: c.SerialNumber, Subject: c.Subject} }
+	issued := f.newCA("issued", &f.root, asLeaf)
+	selfSigned := f.newCA("self-signed", nil, asLeaf)
+	for name, tc := range map[string]struct {
+		leaf      testCA
+		published string
+		wantNotes int
+	}{
+		"only the leaf": {issued, issued.pem(), 1},
+		"also its root": {issued, issued.pem() + f.root.pem(), 0},
+		"self-signed":   {selfSigned, selfSigned.pem(), 0},
+	} {
+		i := &initializer{Plan: &plan.Plan{Bao: f.Client.Child()}}
+		i.listenerChains = [][]*x509.Certificate{{tc.leaf.Certificate}}
+		i.desired.ServerCA = tc.published
+		i.notePinnedListeners()
+		if len(i.Notes) != tc.wantNotes {
+			t.Errorf("%s: got the notes %q", name, i.Notes)
+		}
+	}
+}
+
 func TestInitKeepsEditedPolicies(t *testing.T) {
 	const path = "sys/policies/acl/omen-status"
 	outdated := staffPolicy{rules: `path "old" { capabilities = ["read"] }`}.text()
