@@ -103,7 +103,7 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 		return nil, err
 	}
 	for _, removal := range c.removals {
-		c.settingChanges = append(c.settingChanges, removal.settings)
+		c.settingChanges = append(c.settingChanges, removal.settings...)
 	}
 	return old, nil
 }

@@ -23,15 +23,18 @@ import (
 // components share one certificate set, so it is removed by the next installation of that set.
 type formerComponent struct {
 	name     string
-	profiles []keylime.Profile
-	files    []string // names of the files that omen-agent may have installed for it
+	profiles []keylime.Profile // their services must be stopped
+	files    []string          // names of the files that omen-agent may have installed for it
+	// isReplaced marks a pull agent whose drop-in goes to a push agent. It runs until the push agent
+	// starts, but only a rollback makes it read its files again.
+	isReplaced bool
 }
 
 // A componentRemoval uninstalls one former component.
 type componentRemoval struct {
 	files     []string
 	originals []safefs.File // the operator's files that had those names
-	settings  keylime.Change
+	settings  []keylime.Change
 }
 
 // planRemovals returns the removals that are known to be safe. A former component never blocks a
@@ -55,8 +58,10 @@ func planRemovals(ctx context.Context, hs *hostState) (removals []componentRemov
 // findFormerComponents reads the managed drop-ins that no member needs. Only they prove that a file is
 // from omen-agent, because a generation also holds the operator's files.
 func findFormerComponents(hs *hostState) (formers []formerComponent) {
+	pushAgent := findMember(hs.members, keylime.PushAgent)
 	for _, component := range configuredComponents(hs) {
-		if hasDropIn(hs.dropIns, component) {
+		isPushAgent := pushAgent != nil && pushAgent.profile.Component == component
+		if hasDropIn(hs.dropIns, component) && !isPushAgent {
 			continue
 		}
 		dropIn, err := readDropIn(hs.parent, component)
@@ -66,8 +71,16 @@ func findFormerComponents(hs *hostState) (formers []formerComponent) {
 		if dropIn == nil || !keylime.IsManaged(dropIn.Content) {
 			continue
 		}
-		profiles := slices.DeleteFunc(keylime.Profiles(), func(p keylime.Profile) bool { return p.Component != component })
-		formers = append(formers, formerComponent{name: component, profiles: profiles, files: filesOfDropIn(string(dropIn.Content))})
+		former := formerComponent{name: component, files: filesOfDropIn(string(dropIn.Content))}
+		switch {
+		case !isPushAgent:
+			former.profiles = slices.DeleteFunc(keylime.Profiles(), func(p keylime.Profile) bool { return p.Component != component })
+		case slices.Contains(former.files, keylime.RootFile): // the push agent's own drop-in
+			continue
+		default:
+			former.isReplaced = true
+		}
+		formers = append(formers, former)
 	}
 	return formers
 }
@@ -102,7 +115,11 @@ func (f formerComponent) planRemoval(ctx context.Context, hs *hostState, formers
 	if removal.originals, err = originalsNamed(hs, f.files); err != nil {
 		return removal, err
 	}
-	removal.settings, err = prepareOriginalSettings(hs, f.name)
+	if f.isReplaced {
+		return removal, nil
+	}
+	settings, err := prepareOriginalSettings(hs, f.name)
+	removal.settings = []keylime.Change{settings}
 	return removal, err
 }
 

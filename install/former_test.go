@@ -134,3 +134,24 @@ func TestFormerTenantKeepsFilesOfRecreatedDirectory(t *testing.T) {
 	h.renewRegistrarAnd()
 	h.checkExists(keylimeCurrentDir+"/tenant.key", true)
 }
+
+func TestPushAgentRemovesFilesOfPullAgentUntilRollback(t *testing.T) {
+	t.Parallel()
+	h := newTestHost(t)
+	pull := h.item("agent", keylime.Agent)
+	pull.AgentVersion = "0.2.9"
+	must.OK(t, h.renew(pull))
+	push := h.pushAgentItem(h.ca.RootPEM)
+
+	change := must.Get(h.installer.Install(t.Context(), []Item{push}))(t)
+	must.OK(t, change.RollBack(t.Context()))
+	must.OK(t, change.Close())
+	h.checkHasKeyPair("agent", true)
+
+	for range 2 {
+		h.renewAndListRestarts(push)
+		h.checkHasKeyPair("agent", false)
+		h.checkExists(keylimeLiveDir+"/"+keylime.RootFile, true)
+		h.checkExists("etc/keylime/agent.conf.d/50-omen.conf", true)
+	}
+}
