@@ -95,7 +95,7 @@ func (j *Join) finishFirstJoin(ctx context.Context, h *hostState, c *change) (*R
 	}
 	// The host works at this point, so later failures are not rolled back. A rollback may not even
 	// be possible, because configDir.finish removes the files that it needs.
-	if err := j.enableKeylime(ctx); err != nil {
+	if err := j.enableKeylime(ctx, c); err != nil {
 		return nil, wrapUnfinishedJoin(err)
 	}
 	if err := h.dir.finish(); err != nil {
@@ -150,13 +150,17 @@ func hasAllForKeylime(certs []agent.Certificate) bool {
 	return len(certs) > 0 && !slices.ContainsFunc(certs, func(c agent.Certificate) bool { return c.Serial == "" })
 }
 
-// enableKeylime enables Keylime's units. It runs after the last step that can cause a rollback.
-func (j *Join) enableKeylime(ctx context.Context) error {
+// enableKeylime enables Keylime's units, and disables the Keylime agent that the host does not use. It
+// runs after the last step that can cause a rollback.
+func (j *Join) enableKeylime(ctx context.Context, c *change) error {
 	a, err := j.loadAgent()
 	if err != nil {
 		return err
 	}
-	return a.EnableKeylime(ctx)
+	if err := a.EnableKeylime(ctx); err != nil {
+		return err
+	}
+	return c.disableOtherAgent(ctx)
 }
 
 // renew puts the agent's configuration into effect, and renews only the named certificates.

@@ -68,7 +68,9 @@ type change struct {
 	remove []string              // certificates to delete once everything else has succeeded
 	kept   map[string]string     // see [Result.Kept]
 	paths  map[string]pathChange // keyed by certificate
-	units  []string              // systemd units that the change may reload, restart or start
+	units  []string              // systemd units that the change may reload, restart, start or stop
+
+	otherAgentUnits []string // units of the Keylime agent that the host does not use
 }
 
 // computeChange compares what was applied last, what the request wants, and what the host has. It reads
@@ -99,6 +101,10 @@ func computeChange(want request, has facts) (*change, error) {
 		return nil, err
 	}
 	c.planRenewals(want, has, before)
+	c.otherAgentUnits = otherAgentUnits(before, c.config)
+	if slices.ContainsFunc(before.Certificates, func(old config.Certificate) bool { return isReplacedAgent(&old, c.config) }) {
+		c.units = append(c.units, c.otherAgentUnits...) // systemd stops the old unit when the new unit starts
+	}
 	return c, nil
 }
 

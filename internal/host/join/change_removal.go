@@ -37,6 +37,9 @@ func decideRemovals(want request, has facts, before, draft *config.Config) (remo
 		certs := slices.DeleteFunc(slices.Clone(before.Certificates), func(c config.Certificate) bool {
 			return !want.removes(&c) || !hasProfile([]string{name}, c.ProfileName())
 		})
+		if len(certs) == 1 && isReplacedAgent(&certs[0], draft) {
+			continue // the installation of the other Keylime agent removes its files
+		}
 		if i := slices.IndexFunc(added, func(c config.Certificate) bool { return len(certs) == 1 && takesOver(&c, &certs[0]) }); i >= 0 {
 			r.renamed[certs[0].ProfileName()] = added[i].ProfileName()
 		} else if err := checkDeletable(want, has, added, certs...); err != nil {

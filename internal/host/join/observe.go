@@ -57,6 +57,7 @@ func (j *Join) computeChange(ctx context.Context, h *hostState, edits []tableEdi
 		}
 		h.facts = &has
 	}
+	edits = append(replacedAgentEdits(j.Command), edits...)
 	for _, c := range certificatesOf(j.Command.Programs...) {
 		edits = append(edits, certificateEdit(c))
 	}

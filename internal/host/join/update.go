@@ -161,7 +161,7 @@ func (j *Join) onlyRenews(h *hostState, p *plan) bool {
 
 // finishUpdate takes the steps that cannot be rolled back.
 func (j *Join) finishUpdate(ctx context.Context, h *hostState, p *plan, previous *snapshot) error {
-	if err := j.enableKeylime(ctx); err != nil {
+	if err := j.enableKeylime(ctx, &p.change); err != nil {
 		return err
 	}
 	if err := j.deleteCertificates(ctx, previous.agent, p.remove); err != nil {

@@ -87,7 +87,7 @@ func (s *Systemd) Fail(method string) {
 	s.failing = method
 }
 
-// TakeCalls returns and forgets the requests to stop, restart or enable a unit, as method names
+// TakeCalls returns and forgets the requests to stop, restart, enable or disable a unit, as method names
 // separated by spaces.
 func (s *Systemd) TakeCalls() string {
 	s.mu.Lock()
@@ -131,7 +131,8 @@ func (s *Systemd) respond(conn net.Conn, request *godbus.Message) {
 
 func (s *Systemd) call(conn net.Conn, request *godbus.Message) ([]any, error) {
 	method := fmt.Sprint(request.Headers[godbus.FieldMember].Value())
-	if method == "StopUnit" || method == "RestartUnit" || method == "EnableUnitFiles" {
+	switch method {
+	case "StopUnit", "RestartUnit", "EnableUnitFiles", "DisableUnitFiles":
 		s.calls = append(s.calls, method)
 	}
 	unit := Properties{"LoadState": "not-found", "ActiveState": "inactive"}
@@ -155,6 +156,8 @@ func (s *Systemd) call(conn net.Conn, request *godbus.Message) ([]any, error) {
 		}
 	case "EnableUnitFiles":
 		return []any{true, []dbus.EnableUnitFileChange{}}, nil
+	case "DisableUnitFiles":
+		return []any{[]dbus.DisableUnitFileChange{}}, nil
 	case "StopUnit", "RestartUnit":
 		return []any{s.finishJob(fmt.Sprint(request.Body[0]))}, nil
 	}
