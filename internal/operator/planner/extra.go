@@ -59,7 +59,7 @@ func (c *comparison) argsToNegate(h *fleet.Host, r *report.Report, grants grantP
 			if isTrust(e) {
 				c.diff.Warnings = lists.Union(c.diff.Warnings, "trust: "+program.TrustChangeNote)
 			}
-			if e.Kind == program.KeylimeSettingPrefix && e.Name != program.KeyAgentVersion {
+			if e.Kind == program.KeylimeSettingPrefix && mayNeedSetting(h, e.Name) {
 				c.diff.Warnings = lists.Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
 			}
 		case !slices.Contains(grants.after, e):
@@ -67,6 +67,17 @@ func (c *comparison) argsToNegate(h *fleet.Host, r *report.Report, grants grantP
 		}
 	}
 	return args
+}
+
+// mayNeedSetting reports whether Keylime may still depend on a setting that the host loses.
+func mayNeedSetting(h *fleet.Host, key string) bool {
+	switch key {
+	case program.KeyAgentVersion:
+		return false
+	case program.KeyAddress, program.KeyVerifier: // each is for only one of the two Keylime agents
+		return h.Attest != fleet.On
+	}
+	return true
 }
 
 // The notes about a new root in a system trust store. Each fits one line of a terminal.

@@ -33,3 +33,14 @@ func TestKeylimeSettingsRemoval(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyEndOfAttestationAdvisesCopyingSettings(t *testing.T) {
+	r := &report.Report{Document: "joined", KeylimeSettings: map[string]string{"verifier": "10.0.0.9", "address": "a.test"}}
+	for lines, want := range map[string]int{"push_agent = true\nattest = 'base'": 0, "agent = 'a.test'\nattest = true": 0, "agent = 'a.test'": 1} {
+		c := &comparison{options: Options{Prune: true}, diff: new(Diff)}
+		c.argsToNegate(mustParse(t, keylimeServerFile+"[host.a]\n"+lines).Find("a"), r, grantPlan{})
+		if len(c.diff.Warnings) != want {
+			t.Errorf("%q: got %q", lines, c.diff.Warnings)
+		}
+	}
+}

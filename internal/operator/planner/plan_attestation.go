@@ -11,6 +11,8 @@ import (
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // checkKeylimeSupport rejects the "attest" key if the plugin is too old to store Keylime settings. It
@@ -38,6 +40,7 @@ func (c *comparison) checkKeylimeSupport() {
 func (p *hostPlanner) planKeylime(v visit, grants grantPlan) {
 	stored := p.observed.Keylime.Record(p.name)
 	p.warnAboutMTLS(p.host, p.record, stored)
+	p.warnAboutModeChange(stored)
 	p.warnAboutOpenViolations(grants)
 	p.planServerMark(v, stored)
 	p.planAttestation(v, stored)
@@ -52,6 +55,9 @@ func (p *hostPlanner) getsRecord(v visit) bool { return p.hasRecordBeforeJoin() 
 func (p *hostPlanner) planAttestation(v visit, stored keylimestate.Record) {
 	h := p.host
 	switch {
+	case changesMode(h, stored) && h.PushAgent && h.Policy == "":
+		p.Add(h.LineOf("attest"), `store a runtime policy in the verifier (see "omen runtime-policy --help"), and name it, such as attest = "base"`,
+			"%s needs a policy before it changes to push mode, because the verifier would request no quote from it", h.Name)
 	case h.Attest == fleet.On && lacksPushPolicy(h, stored):
 		p.Add(h.LineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s needs a policy, because a verifier in push mode requests no quote from a Keylime agent without one", h.Name)
 	case h.Attest == fleet.On && !p.getsRecord(v):
@@ -66,6 +72,23 @@ func (p *hostPlanner) planAttestation(v visit, stored keylimestate.Record) {
 	default:
 		p.warnf(`Omen still manages the Keylime agent of %s. To stop that, set attest = false or run "omen apply --prune"`, h.Name)
 	}
+}
+
+// changesMode reports whether an attested host goes from pull mode to push mode, or back.
+func changesMode(h *fleet.Host, stored keylimestate.Record) bool {
+	return h.Attest == fleet.On && stored.Settings != nil && stored.Settings.IsPushMode() != h.PushAgent
+}
+
+func (p *hostPlanner) warnAboutModeChange(stored keylimestate.Record) {
+	if !changesMode(p.host, stored) {
+		return
+	}
+	mode := program.ModePull
+	if p.host.PushAgent {
+		mode = program.ModePush
+	}
+	p.diff.Warnings = lists.Union(p.diff.Warnings, "the verifier changes to "+mode+" mode, and does not attest a host until that host has changed too. "+
+		"Each host needs Keylime's "+mode+" agent and a current omen-agent")
 }
 
 // lacksPushPolicy reports whether a push agent would have no runtime policy. An agent that was added to the

@@ -121,6 +121,30 @@ func TestPushAgentRequiresRuntimePolicy(t *testing.T) {
 	}
 }
 
+func TestChangeOfMode(t *testing.T) {
+	pushFile := strings.Replace(keylimeFleetFile, `agent = ["agent.example.test"]`, "push_agent = true", 1)
+	for name, tc := range map[string]struct {
+		file, storedAddress string
+		refuses, warns      bool
+	}{
+		"to push":                  {file: pushFile + "attest = 'base'", storedAddress: "10.0.0.2", warns: true},
+		"to push without a policy": {file: pushFile + "attest = true", storedAddress: "10.0.0.2", refuses: true},
+		"to pull":                  {file: keylimeFleetFile + "attest = true", warns: true},
+		"stays in push mode":       {file: pushFile + "attest = true"},
+		"stays in pull mode":       {file: keylimeFleetFile + "attest = true", storedAddress: "10.0.0.2"},
+	} {
+		record := keylimestate.Record{Settings: &keylimestate.Settings{Address: tc.storedAddress}}
+		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: record}})
+		diff, err := Compare(mustParse(t, tc.file), observed, Options{})
+		if (err != nil) != tc.refuses {
+			t.Errorf("%s: got the error %v", name, err)
+		}
+		if err == nil && strings.Contains(strings.Join(diff.Warnings, "\n"), "the verifier changes") != tc.warns {
+			t.Errorf("%s: got %q", name, diff.Warnings)
+		}
+	}
+}
+
 func TestNewAttestWarnsAboutOldVerifier(t *testing.T) {
 	for _, tc := range []struct {
 		version, line string

@@ -91,12 +91,15 @@ func describeReplacedFiles(step *Step, c *config.Certificate, diff settings.Diff
 	}
 }
 
-// unlistedCertificates returns the certificates that the host reports, and that the file does not list.
+// unlistedCertificates returns the certificates that the host reports, and that the file neither lists
+// nor replaces.
 func (p *hostPlanner) unlistedCertificates() []report.Certificate {
 	if p.record.Report == nil {
 		return nil
 	}
-	return lists.Filter(p.record.Report.Certificates, func(c report.Certificate) bool { return !p.listsCertificate(p.host.Name, c.Name) })
+	return lists.Filter(p.record.Report.Certificates, func(c report.Certificate) bool {
+		return !p.listsCertificate(p.host.Name, c.Name) && !p.isReplacedByPushAgent(c.Name)
+	})
 }
 
 // keepsInKeylimeSet reports whether a certificate is one of Keylime's, and stays on the host.

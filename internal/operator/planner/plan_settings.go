@@ -77,8 +77,11 @@ func (p *hostPlanner) describeJoin(step *Step, v visit, roles *rolePlan) {
 		return
 	}
 	for _, name := range v.removals {
-		p.describeRemoval(step, name, roles.successors[name])
+		if !p.isReplacedByPushAgent(name) {
+			p.describeRemoval(step, name, roles.successors[name])
+		}
 	}
+	p.describeAgentReplacement(step)
 	if p.sendsSettings() {
 		p.describeSettings(step, v)
 	}
@@ -87,6 +90,21 @@ func (p *hostPlanner) describeJoin(step *Step, v visit, roles *rolePlan) {
 	}
 	if slices.Contains(p.joinFlags(v), "--force") {
 		step.announce(aboutSettings, "overwrite any hand edit that conflicts with the file")
+	}
+}
+
+// isReplacedByPushAgent reports whether a join removes a certificate even without pruning.
+func (p *hostPlanner) isReplacedByPushAgent(certificate string) bool {
+	return p.host.PushAgent && certificate == "agent"
+}
+
+func (p *hostPlanner) describeAgentReplacement(step *Step) {
+	r := p.record.LastReport()
+	switch _, hasPullAgent := r.Find("agent"); {
+	case hasPullAgent && p.host.PushAgent:
+		step.announce(aboutSettings, "disable Keylime's pull agent, and delete its certificate and settings")
+	case r.HasPushAgent() && p.host.Runs("agent"):
+		step.announce(aboutSettings, "disable Keylime's push agent")
 	}
 }
 
