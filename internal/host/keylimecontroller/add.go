@@ -63,12 +63,24 @@ func (p *poll) mayAdd(h *hostState) bool {
 		// revocation notice for a later policy violation.
 		return p.needsRecovery(h)
 	}
+	if isStuckInOtherMode(h) {
+		return true
+	}
 	// Re-adding an agent clears its verdict, so it is allowed only if the agent has not failed. An
 	// unreachable pull agent may be re-added, because it passed its last attestation. That includes
 	// an agent that appears unreachable because mTLS was turned on.
 	verdict := h.agent.Verdict
 	unreachable := !h.agent.Push && (verdict == probe.VerdictRetrying || verdict == probe.VerdictGivenUp)
 	return verdict == probe.VerdictAttested || unreachable && (h.agent.Count > 0 || h.binding.Managed)
+}
+
+// isStuckInOtherMode reports whether an agent that has not failed was added for the mode that its host has
+// left. The verifier may never reach a verdict on it.
+func isStuckInOtherMode(h *hostState) bool {
+	if h.agent.Push == h.Settings.IsPushMode() || h.ProvenViolation() != nil {
+		return false
+	}
+	return slices.Contains([]probe.Verdict{probe.VerdictPending, probe.VerdictTimedOut, probe.VerdictTerminating}, h.agent.Verdict)
 }
 
 // needsRecovery reports whether the verifier will not attest a host until the controller adds its agent

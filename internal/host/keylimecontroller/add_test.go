@@ -60,11 +60,13 @@ func TestAgentIsReplacedOnlyIfNoVerdictIsLost(t *testing.T) {
 		"new-settings other-ak registers":       "attested new-ak",
 		"new-settings other-ak registers reset": "pending DELETE ADD",
 
-		"given-up":                   "pending DELETE ADD",
-		"given-up old-verifier":      "pending DELETE ADD",
-		"given-up slow-deletion":     "pending DELETE REACTIVATE ADD",
-		"given-up poll given-up":     "given-up DELETE ADD",
-		"new-settings poll given-up": "pending DELETE ADD DELETE ADD",
+		"given-up":               "pending DELETE ADD",
+		"given-up old-verifier":  "pending DELETE ADD",
+		"given-up slow-deletion": "pending DELETE REACTIVATE ADD",
+
+		"back-to-pull no-polling-loop": "pending DELETE STOP DELETE ADD",
+		"given-up poll given-up":       "given-up DELETE ADD",
+		"new-settings poll given-up":   "pending DELETE ADD DELETE ADD",
 	})
 }
 

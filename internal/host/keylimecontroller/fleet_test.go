@@ -203,7 +203,7 @@ func (f *testFleet) outcome() string {
 	}
 	abbreviations := strings.NewReplacer(
 		addAgent, "ADD", deleteAgent, "DELETE", reactivateAgent, "REACTIVATE", deleteRegistration, "UNREGISTER",
-		copyRuntimePolicy, "COPY-RUNTIME", copyBootPolicy, "COPY-BOOT",
+		copyRuntimePolicy, "COPY-RUNTIME", copyBootPolicy, "COPY-BOOT", stopAgent, "STOP",
 	)
 	text := abbreviations.Replace(strings.Join(slices.Concat(words, f.Changes, f.events), " "))
 	return strings.Join(strings.Fields(text), " ")

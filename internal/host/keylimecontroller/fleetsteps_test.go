@@ -32,6 +32,7 @@ const (
 	readEvidence       = "GET verifier/agents/web/attestations/"
 	addAgent           = "POST verifier/agents/web"
 	deleteAgent        = "DELETE verifier/agents/web"
+	stopAgent          = "PUT verifier/agents/web/stop"
 	reactivateAgent    = "PUT verifier/agents/web/reactivate"
 	verifyIdentity     = "GET verifier/verify/identity"
 	copyRuntimePolicy  = "POST verifier/allowlists/" + runtimePolicyCopy
@@ -183,6 +184,19 @@ var fleetSteps = map[string]fleetStep{
 		var stored storedAttestation
 		stored.Attributes.Evaluation = "fail"
 		respondWith(readEvidence+"latest", &fakekeylime.Response{Code: http.StatusOK, Data: stored})(f)
+	},
+	"no-polling-loop": func(f *testFleet) {
+		f.Hooks[deleteAgent] = func() *fakekeylime.Response { return fakekeylime.Status(http.StatusAccepted) }
+		f.Hooks[stopAgent] = func() *fakekeylime.Response {
+			delete(f.Hooks, deleteAgent)
+			return fakekeylime.OK(nil)
+		}
+	},
+	"back-to-pull": func(f *testFleet) {
+		f.agent().IP = nil
+		f.agent().Port = nil
+		f.agent().Count = 0
+		f.web().Settings.Revision++
 	},
 	"push": func(f *testFleet) {
 		f.Hooks[readVersion] = func() *fakekeylime.Response { return fakekeylime.Status(http.StatusGone) }

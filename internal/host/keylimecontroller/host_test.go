@@ -57,6 +57,8 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"unreported":   func(f *hostFixture) { f.host.Binding = nil },
 	"quarantined":  func(f *hostFixture) { f.host.Active = false },
 	"no-login":     func(f *hostFixture) { f.host.ProvenTPMID = "" },
+	"to-push":      func(f *hostFixture) { f.host.Settings.Address = "" },
+	"violated":     func(f *hostFixture) { f.host.Violation = new(keylimestate.Violation) },
 	"was-deleted":  func(f *hostFixture) { f.host.Status.State = keylimestate.Deleted },
 	"was-failing":  func(f *hostFixture) { f.host.Status.Failing = true },
 	"was-plain":    func(f *hostFixture) { f.host.Status.Agent = keylimestate.Agent{UUID: "a", NoMTLS: true} },
@@ -64,6 +66,8 @@ var fixtureMutations = map[string]func(*hostFixture){
 	"absent":       func(f *hostFixture) { f.agent.Verdict = "" },
 	"failing":      func(f *hostFixture) { f.agent.Verdict = probe.VerdictFailed },
 	"given-up":     func(f *hostFixture) { f.agent.Verdict = probe.VerdictGivenUp },
+	"pending":      func(f *hostFixture) { f.agent.Verdict = probe.VerdictPending },
+	"timed-out":    func(f *hostFixture) { f.agent.Verdict = probe.VerdictTimedOut },
 	"push":         func(f *hostFixture) { f.agent.Push = true },
 	"never-passed": func(f *hostFixture) { f.agent.Count = 0 },
 	"moved":        func(f *hostFixture) { f.agent.IP = "10.0.0.2" },
@@ -152,6 +156,15 @@ func TestHostStateAndAddDecision(t *testing.T) {
 		// Only a pull agent is known to have passed before it became unreachable.
 		"given-up new-settings":      "given-up ADD",
 		"given-up new-settings push": "given-up",
+
+		// A change of mode waits for no verdict, but clears no failure.
+		"pending new-settings":                 "pending",
+		"pending new-settings to-push":         "pending ADD",
+		"pending new-settings push":            "pending ADD",
+		"timed-out new-settings push":          "timed-out ADD",
+		"timed-out new-settings push violated": "timed-out",
+		"failing new-settings push":            "failing",
+		"failing new-settings to-push":         "failing",
 
 		// Agents that were added manually are migrated.
 		"by-hand":                       "attested ADD",

@@ -152,6 +152,7 @@ func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent prob
 	// An agent that fails again after a reactivation still counts as active, although its loop has
 	// stopped. Reactivate such an agent, so that the loop runs and deletes it.
 	needsReactivation := slices.Contains([]probe.Verdict{probe.VerdictFailed, probe.VerdictGivenUp, probe.VerdictTerminating}, agent.Verdict)
+	needsStop := agent.Push
 	ticker := time.NewTicker(deletePollInterval)
 	defer ticker.Stop()
 	for {
@@ -159,7 +160,11 @@ func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent prob
 		if probe.NotFound(err) {
 			return nil
 		}
-		if err == nil && needsReactivation {
+		switch {
+		case err != nil:
+		case needsStop:
+			needsStop = k.stopAndDelete(ctx, uuid) != nil
+		case needsReactivation:
 			needsReactivation = k.Verifier.Reactivate(ctx, uuid) != nil
 		}
 		select {
@@ -168,6 +173,15 @@ func (k *keylimeClient) deleteAgent(ctx context.Context, uuid string, agent prob
 			return fmt.Errorf("the verifier has not finished deleting agent %s", uuid)
 		}
 	}
+}
+
+// stopAndDelete deletes a push agent from a verifier that has changed to pull mode. Such an agent has no
+// polling loop, but the verifier deletes a stopped agent at once.
+func (k *keylimeClient) stopAndDelete(ctx context.Context, uuid string) error {
+	if err := k.verifier.Do(ctx, probe.Request{Method: http.MethodPut, Path: "/agents/" + uuid + "/stop"}, nil); err != nil {
+		return err
+	}
+	return k.verifier.Do(ctx, probe.Request{Method: http.MethodDelete, Path: "/agents/" + uuid}, nil)
 }
 
 // identityQuote is an agent's response to a fresh nonce.
