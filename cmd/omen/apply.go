@@ -274,6 +274,7 @@ func printHostResult(rows io.Writer, r *rollout.Result) {
 	if r.SSHError != "" {
 		termsafe.Fprintf(rows, "%scould not join over SSH: %s\n", termsafe.Text(prefix), r.SSHError)
 	}
+	isAnnounced := map[string]bool{}
 	for _, cert := range r.Served {
 		column := prefix
 		if len(r.Served) > 1 {
@@ -281,7 +282,8 @@ func printHostResult(rows io.Writer, r *rollout.Result) {
 		}
 		margin := strings.Repeat("\t", strings.Count(column, "\t"))
 		termsafe.Fprintf(rows, "%s%s\n", termsafe.Text(column), termsafe.Lines(formatInstalledCertificate(cert), margin))
-		if cert.StartedUnit != "" {
+		if cert.StartedUnit != "" && !isAnnounced[cert.StartedUnit] {
+			isAnnounced[cert.StartedUnit] = true
 			termsafe.Fprintf(rows, "%sstarted %s, which was stopped\n", termsafe.Text(column), cert.StartedUnit)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
 )
 
@@ -55,5 +57,16 @@ func TestHostsShareOneRenewCommand(t *testing.T) {
 	printStatus(&out, &health.Report{Findings: []*health.Finding{{Host: "a", Command: "omen renew a"}, {Host: "b", Command: "omen renew b"}}})
 	if !strings.HasSuffix(out.String(), "Run: omen renew a b\n") {
 		t.Error(out.String())
+	}
+}
+
+func TestUnitOfTwoCertificatesIsStartedOnce(t *testing.T) {
+	var output strings.Builder
+	printHostResult(&output, &rollout.Result{Host: "bao", Served: []remote.InstalledCertificate{
+		{Certificate: "verifier", StartedUnit: "keylime_verifier.service"},
+		{Certificate: "verifier-client", StartedUnit: "keylime_verifier.service"},
+	}})
+	if strings.Count(output.String(), "started keylime_verifier.service") != 1 {
+		t.Errorf("got:\n%s", &output)
 	}
 }
