@@ -26,7 +26,7 @@ func TestInitFitsScreenAndEndsWithUsableSample(t *testing.T) {
 	file := t.TempDir() + "/fleet.toml"
 	must.OK(t, os.WriteFile(file, []byte(sample+"trust = true\n"), 0o600))
 	plan := runOmenLogged(t, "plan -f "+file)
-	plan.expect(10, "add web3.site.test")
+	plan.expect(10, "add node1.site.test")
 	plan.expectAbsent("v0.2")
 }
 
