@@ -202,8 +202,8 @@ func checkEachName(ctx context.Context, current snapshot, svc *managedService) s
 	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address)
 }
 
-// isWrongChain reports whether a server has sent CA certificates that lead to no root in bundle. A leaf
-// alone is accepted, because some programs can send nothing else, and their clients use the bundle.
+// isWrongChain reports whether a server has sent CA certificates that lead to no root in bundle. It accepts
+// a server that sends only its leaf, because that works for clients that have the whole bundle.
 func isWrongChain(chain []*x509.Certificate, bundle []byte) bool {
 	authorities, err := keypair.ParseCertificates(bundle)
 	if err != nil || len(chain) < 2 {

@@ -142,7 +142,7 @@ func (d *Dir) SetOwnership(mode uint32, uid, gid int) error { return d.dir.Chown
 // symlink, a directory or an oversized file.
 var ErrOccupied = errors.New("not a regular file")
 
-// OccupiedHint is the remedy for a file name that is taken. A service may need the file to start.
+// OccupiedHint suggests another name first, because a service may need the existing file to start.
 const OccupiedHint = "choose another directory or file name for the certificate, and point the service at the new files afterwards. " +
 	"Move the existing file away only if no service uses it"
 

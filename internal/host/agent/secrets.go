@@ -100,8 +100,8 @@ func (a *Agent) FetchSecrets(ctx context.Context) ([]secrets.Status, error) {
 	// Reload even if the login has failed, because an earlier process may have changed files.
 	reloadErr := a.secrets().ReloadServices(ctx)
 	err = errors.Join(err, r.secretsErr, reloadErr)
-	// A service that has failed for another reason is shown, but is no error. Other units may run this
-	// command before they start.
+	// The result shows a service that has failed for another reason. An error for it would block other
+	// units, which may run "omen-agent secrets" in ExecStartPre=.
 	s := a.assessSecrets(ctx)
 	if last := a.loadState().Reported.Report; last != nil && r.session != nil {
 		if sendErr := a.sendReportIfChanged(ctx, r.session, a.withCurrentSecrets(s, last)); sendErr != nil {

@@ -23,7 +23,7 @@ type Revocation struct {
 	Unrevocable []string                    `json:"missing"` // descriptions of certificates that OpenBao cannot list
 
 	// Unpublished lists the entries of Revoked that are on no CRL. That does not make the revocation
-	// incomplete, because a site may rely on OCSP alone.
+	// incomplete, because a site may use OCSP instead of CRLs.
 	Unpublished []openbao.IssuedCertificate `json:"unpublished,omitempty"`
 
 	// Nothing links the entries of these two lists to the hosts, and nothing rules that out.
