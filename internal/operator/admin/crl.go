@@ -20,7 +20,8 @@ const standbyLag = 2 * time.Second
 func (r *Revocation) checkPublished(bao *openbao.Client, mount string) {
 	missing := missingFromCRLs(bao, mount, r.Revoked)
 	if len(missing) > 0 && bao.Err() == nil {
-		time.Sleep(standbyLag)
+		// A standby may have served the previous CRL. After a cancellation, the second read fails.
+		openbao.Sleep(bao.Context(), standbyLag)
 		missing = missingFromCRLs(bao, mount, missing)
 	}
 	if err := bao.Err(); err != nil {
