@@ -74,8 +74,10 @@ func (s *requiringSite) bootAfterWeekend() {
 	s.node.waitForOutput("journalctl --boot --unit=omen-agent", "kind=renewal") // the first renewal has ended
 	for command, exitCode := range map[string]int{"status": 0, "doctor": 3, "renew --certificate nginx": 6} {
 		output := s.node.expect(exitCode, "omen-agent "+command+" 2>&1", "restricts this host")
-		if strings.Contains(output, "omen-agent renew") || strings.Contains(output, "omen enable") {
-			s.t.Errorf("%s has a hint for a consequence of the restriction", command)
+		for _, hint := range []string{"omen-agent renew", "omen enable", "restart omen-agent-unseal"} {
+			if strings.Contains(output, hint) {
+				s.t.Errorf("%s suggests %q for a consequence of the restriction", command, hint)
+			}
 		}
 	}
 	s.mustRun("systemctl start omen-agent.service")

@@ -162,6 +162,8 @@ func checkUnitRunning(state service.State) []Result {
 	return okResult(unitfile.Agent, "enabled, and %s since %s", state.Active, termsafe.Time(state.Since))
 }
 
+const unsealFailedHint = `run "journalctl -b -u ` + unitfile.Unseal + `" to see why. Fix the cause, and then run: systemctl restart ` + unitfile.Unseal
+
 func checkUnsealUnit(_ context.Context, env *checkEnv, units agentUnits) []Result {
 	if !env.hasSealedKeys() {
 		return notApplicable("no key is sealed")
@@ -173,7 +175,7 @@ func checkUnsealUnit(_ context.Context, env *checkEnv, units agentUnits) []Resul
 	case u.Load == "masked":
 		return warningResult(unitfile.Unseal, unmaskCommand(unitfile.Unseal)+" && systemctl enable "+unitfile.Unseal, "the unit is masked, but keys are sealed to the TPM")
 	case u.Active == "failed":
-		return warningResult(unitfile.Unseal, `run "journalctl -b -u `+unitfile.Unseal+`" to see why. Fix the cause, and then run: systemctl restart `+unitfile.Unseal, "the unit has failed: %s", u.Result)
+		return warningResult(unitfile.Unseal, unsealFailedHint, "the unit has failed: %s", u.Result)
 	case u.Enabled:
 		return okResult(unitfile.Unseal, "enabled")
 	case units.agent.Enabled:

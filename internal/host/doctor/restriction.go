@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
 )
@@ -35,6 +36,10 @@ func followsFromRestriction(r Result, state *agent.State) bool {
 	case "units":
 		return r.Status == Warning && slices.ContainsFunc(state.Certificates, func(c agent.Certificate) bool {
 			return c.Service == r.Subject && c.NeedsAttestation(state.Time)
+		})
+	case "unseal-service": // the unit fails for the key of an expired certificate
+		return r.Hint == unsealFailedHint && slices.ContainsFunc(state.Certificates, func(c agent.Certificate) bool {
+			return c.KeyPlace == install.KeySealed && c.NeedsAttestation(state.Time)
 		})
 	case "sinks":
 		return slices.ContainsFunc(state.Sinks, func(s agent.SinkStatus) bool {

@@ -58,3 +58,24 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 		}
 	}
 }
+
+func TestRestrictionExplainsOnlyFailedUnsealOfExpiredKey(t *testing.T) {
+	now := time.Now()
+	expired := install.Certificate{Serial: "01", KeyPlace: install.KeySealed, NotAfter: now.Add(-time.Hour)}
+	for name, tc := range map[string]struct {
+		installed install.Certificate
+		hint      string
+		want      bool
+	}{
+		"expired":       {expired, unsealFailedHint, true},
+		"masked unit":   {expired, "unmask it", false},
+		"valid":         {install.Certificate{Serial: "01", KeyPlace: install.KeySealed, NotAfter: now.Add(time.Hour)}, unsealFailedHint, false},
+		"not installed": {install.Certificate{}, unsealFailedHint, false},
+	} {
+		certificate := agent.Certificate{Certificate: tc.installed, Config: &config.Certificate{Profile: config.General}}
+		state := &agent.State{Time: now, Status: &agent.Status{Certificates: []agent.Certificate{certificate}}}
+		if got := followsFromRestriction(Result{Check: "unseal-service", Hint: tc.hint}, state); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
