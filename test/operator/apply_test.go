@@ -82,7 +82,8 @@ func TestPlanAndApply(t *testing.T) {
 	closedAddress := startClosingListener(t)
 	sshFleet := writeFleetFile(t, "[host.web5]\nssh = \"root@"+closedAddress+"\"\nnginx = [\"web5.example.test\"]\n")
 	runOmen(t, "", "plan", "-f", sshFleet).expect(10, `(?m)^\+ web5 +enrol over SSH \(root@`+closedAddress+`\)`)
-	runOmen(t, "", "apply", "-f", sshFleet, "--yes").expect(1, `(?m)^web5: root@`+closedAddress+`: .*Connection`, `hint: check that you can log in: ssh -p \d+ root@127.0.0.1`)
+	runOmen(t, "", "apply", "-f", sshFleet, "--yes").expect(1, `(?m)^web5: root@`+closedAddress+`: .*Connection`, `hint: check that you can log in: ssh -p \d+ root@127.0.0.1`,
+		"set ssh in the fleet file")
 	if f.Read("sys/policies/acl/omen-host-web5") != nil {
 		t.Error("an unreachable host got a policy in OpenBao")
 	}

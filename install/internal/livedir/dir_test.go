@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -159,8 +160,12 @@ func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 	} {
 		fx := newFixture(t)
 		must.OK(t, create(filepath.Join(fx.path, "web.crt")))
-		if files, err := fx.dir.ReadExisting([]string{"web.crt"}, 100); !errors.Is(err, ErrOccupied) {
+		files, err := fx.dir.ReadExisting([]string{"web.crt"}, 100)
+		if !errors.Is(err, ErrOccupied) {
 			t.Errorf("%s: %v, %v", name, files, err)
+		}
+		if hint := errhint.Of(err); !strings.HasPrefix(hint, "choose another directory") {
+			t.Errorf("%s: a service may need the file, but the hint is %q", name, hint)
 		}
 	}
 	fx := newFixture(t)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -151,6 +152,33 @@ func TestStartingUnitIsPostponedBeforeAnyLock(t *testing.T) {
 	systemd.Fail("GetAll")
 	if err := f.ReloadServices(t.Context()); err == nil || f.pending() == "" || systemd.TakeCalls() != "" {
 		t.Errorf("a unit in an unknown state counts as restarted: %v", err)
+	}
+}
+
+func TestUnitThatKeepsRestartingHasNotLoadedSecret(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	systemd := systemdtest.Start(t)
+	f := changes{useUnit}.newFixture(t)
+	setRestarts := func(count uint32) {
+		systemd.SetUnit(f.secret.Service.Unit, systemdtest.Properties{"ActiveState": "active", "NRestarts": count})
+	}
+	restarts := uint32(3)
+	setRestarts(restarts)
+	unit := must.Get(service.Find(t.Context(), service.Spec{Root: "/", Unit: f.secret.Service.Unit}))(t)
+	defer unit.Close()
+	must.OK(t, checkStillRunning(t.Context(), f.secret, unit, deliveryProgress{})) // earlier restarts do not count
+
+	done := make(chan error, 1)
+	go func() { done <- checkStillRunning(t.Context(), f.secret, unit, deliveryProgress{}) }()
+	wait.For(t, time.Minute, "the check to end", func() bool {
+		restarts++
+		setRestarts(restarts)
+		return len(done) > 0
+	})
+	if err := <-done; err == nil || !strings.Contains(err.Error(), "systemd restarted it") {
+		t.Errorf("got %v", err)
 	}
 }
 
