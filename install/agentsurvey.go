@@ -65,7 +65,7 @@ func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey
 const ReregisterHint = `on the tenant's host, run "keylime_tenant -c regdelete --uuid UUID", unless another host uses that UUID. ` +
 	`Then restart the Keylime agent. If the host has attest in fleet.toml, run "omen apply HOST" to add it to the verifier again`
 
-var errRegistrationRejected = errors.New("the registrar has a different key for this agent's UUID (403), so agent_data.json was lost or two hosts share the UUID")
+var errRegistrationRejected = errors.New("the registrar has a different key for this agent's UUID (403), so agent_data.json was lost, the TPM was cleared, or two hosts share the UUID")
 
 // registrationLogPattern matches the lines that rust-keylime logs when a registration succeeds or
 // is forbidden.

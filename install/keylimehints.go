@@ -29,6 +29,9 @@ func explainKeylimeFailure(ctx context.Context, svc *managedService, err error) 
 			termsafe.Command("ss", "-ltnp", fmt.Sprintf("sport = :%d", probe.Port(svc.address)))
 		return errhint.Errorf(hint, "%w (another process was listening at %s while %s was stopped)", err, svc.address, unit)
 	}
+	if explained := explainRejection(ctx, svc, err); errors.Is(explained, errRegistrationRejected) {
+		return explained
+	}
 	if !errors.Is(err, service.ErrNotRunning) && probe.Classify(err) != probe.NotListening {
 		return err
 	}
