@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/observed"
@@ -29,6 +30,9 @@ type serviceFacts struct {
 	settling bool
 }
 
+// WrongLeafHint is the remedy for a service that presents another certificate than the installed certificate.
+const WrongLeafHint = "check that the service's configuration, with its included files, names only omen-agent's certificate for this site, and then make the service load it"
+
 // state returns the observed state, and the reason for an alarm if the service needs one. The unit decides
 // first, because a closed port does not say whether a service has crashed or was stopped.
 func (f serviceFacts) state(now time.Time) (state observed.State, reason string) {
@@ -40,6 +44,8 @@ func (f serviceFacts) state(now time.Time) (state observed.State, reason string)
 		return observed.Stopped, f.unit.Name + " is not running, because it was stopped or never started"
 	case f.probe != nil && f.probe.PortClosed():
 		return observed.NotInUse, f.probe.Err.Error() + "; check that the service is running, and is configured to use the certificate on that port"
+	case f.probe != nil && errors.As(f.probe.Err, new(*probe.WrongLeafError)):
+		return observed.NotInUse, joinHints(f.probe.Err.Error(), WrongLeafHint)
 	case f.probe != nil && f.probe.Err != nil:
 		return observed.NotInUse, f.probe.Err.Error()
 	case f.probe != nil:

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -186,5 +187,12 @@ func TestEachFaultRaisesItsAlarm(t *testing.T) {
 		if !slices.Equal(got, tc.want) {
 			t.Errorf("%s: got %v, want %v", name, s.Alarms, tc.want)
 		}
+	}
+}
+
+func TestAlarmForAnotherCertificateHasRemedy(t *testing.T) {
+	f := serviceFacts{probe: &install.Finding{Err: new(probe.WrongLeafError)}}
+	if state, reason := f.state(time.Now()); state != observed.NotInUse || !strings.HasSuffix(reason, WrongLeafHint) {
+		t.Errorf("got %s: %s", state, reason)
 	}
 }

@@ -21,7 +21,7 @@ func serviceChecks() []Check {
 	return []Check{{
 		Name: "served", Area: AreaService, dependsOn: []string{"certificates-installed"}, run: checkServedCertificates,
 		Description: "This host's services present the installed certificates, and Keylime's services accept only authorized clients. These are the checks of `omen-agent verify`, except those of Keylime agents on other hosts. No other service with a built-in profile presents an outdated certificate of this host.",
-		Hint:        `restart the service that presents the wrong certificate, and then run "omen-agent verify"`,
+		Hint:        agent.WrongLeafHint + `. Afterwards, run "omen-agent verify"`,
 	}}
 }
 
