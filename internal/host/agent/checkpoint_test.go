@@ -45,6 +45,16 @@ func TestOnlyChangedSetsAreOutdated(t *testing.T) {
 	}
 }
 
+func TestCertificateWithoutItsFilesIsOutdated(t *testing.T) {
+	for _, deleted := range []string{"/etc/web/omen", "/etc/web/omen/both.pem"} {
+		a, root := newAgentWithInstalledSets(t)
+		must.OK(t, os.RemoveAll(root+deleted))
+		if got := strings.Join(a.Outdated(a.State()), " "); got != "web" {
+			t.Errorf("without %s, outdated are %q", deleted, got)
+		}
+	}
+}
+
 func TestDaemonLoadsConfigThatNeededNoRenewal(t *testing.T) {
 	a, _ := newAgentWithInstalledSets(t)
 	updated := a.withChangedConfig(func(c *config.Config) { c.Certificates = c.Certificates[:2] })

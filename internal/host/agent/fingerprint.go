@@ -103,13 +103,14 @@ func (a *Agent) setFingerprints() map[string]string {
 	return fingerprints
 }
 
-// Outdated returns the names of the certificates that are missing, whose installation was interrupted,
-// or that were issued for another configuration.
+// Outdated returns the names of the certificates that are missing or damaged, whose installation was
+// interrupted, or that were issued for another configuration.
 func (a *Agent) Outdated(s *State) (names []string) {
 	current := a.currentAppliedConfig()
 	a.loadAppliedConfig(s.saved, current)
 	for _, c := range s.Certificates {
-		if c.Serial == "" || c.interrupted || a.history.appliedConfigs[c.Name].Configuration != current.Configuration {
+		isIncomplete := c.Serial == "" || c.lacksFiles || c.interrupted
+		if isIncomplete || a.history.appliedConfigs[c.Name].Configuration != current.Configuration {
 			names = append(names, c.Name)
 		}
 	}

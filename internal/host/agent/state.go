@@ -66,6 +66,7 @@ type Certificate struct {
 	Config *config.Certificate `json:"-"` // configuration, with the cached names from the PKI role
 	Leaf   *install.Inspected  `json:"-"` // nil for a root, or if the certificate is not installed
 
+	lacksFiles                           bool // its directory is missing, or a file that it needs is missing or damaged
 	interrupted, reloading, trustChanged bool // copied from the certificate's set
 	installing                           bool // another process holds the installation lock
 	damaged                              bool // the reconcile pass could not repair the files or the key
@@ -164,6 +165,7 @@ func (s *State) addCertificate(want *config.Certificate, roots []*x509.Certifica
 		Certificate: findInstalled(want, installed), Profile: want.ProfileName(), Service: want.ConsumerName(), Config: want,
 		interrupted: installed.Unproven, reloading: installed.Reloading != nil, trustChanged: installed.OtherTrust,
 	}
+	c.lacksFiles = installed.NoFolder || slices.ContainsFunc(installed.Damage, func(d install.Damage) bool { return d.Invalidates(c.Name) })
 	if i := slices.IndexFunc(installed.Inspected, func(leaf install.Inspected) bool { return leaf.Name == c.Name && leaf.Missing == nil }); i >= 0 {
 		c.Leaf = &installed.Inspected[i]
 	}

@@ -112,6 +112,9 @@ func checkInstalled(_ context.Context, env *checkEnv) []Result {
 		if s.Err != nil {
 			return env.errorResultFor(s.Name, s.Err)
 		}
+		if s.NoFolder {
+			return problemResult(s.Name, `mount or restore the directory, or run "omen-agent renew"`, "the directory %s is missing", s.Dir)
+		}
 		var missing []string
 		for _, c := range s.Inspected {
 			if c.Missing != nil {

@@ -89,6 +89,8 @@ var certificateCheckTests = map[string]func(*testing.T){
 		h.wantOK("certificates-installed")
 		must.OK(t, os.Remove(h.path(currentDir+"tenant.crt")))
 		h.wantResult("certificates-installed", Problem, "missing: tenant")
+		must.OK(t, os.RemoveAll(h.path("etc/keylime/certs")))
+		h.wantResult("certificates-installed", Problem, "/etc/keylime/certs is missing")
 	},
 	"certificate-validity": func(t *testing.T) {
 		tenantCheckTest("certificate-validity", "expired", replaceCertificate(clientAuth, "tenant.keylime.test", func(c *x509.Certificate) {
