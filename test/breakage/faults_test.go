@@ -134,7 +134,8 @@ func miscFaults() []fault {
 		{name: "secret is not text", wantMention: "secret app", whyUnpredictable: "omen status reads no values",
 			inject: injectCommand(`echo '{"password": 1}' | bao kv put kv/shared/app -`),
 			undo:   func(e *testEnv) { e.mustRun("bao kv put kv/shared/app password=first") }},
-		{name: "KV has version 1", wantMention: "KV mount", inject: injectCommand("bao secrets disable kv && bao secrets enable -version=1 kv")},
+		{name: "KV has version 1", wantMention: "KV mount", inject: injectCommand("bao secrets disable kv && bao secrets enable -version=1 kv"),
+			undo: func(e *testEnv) { e.mustRun("bao kv enable-versioning kv") }},
 	}
 }
 

@@ -101,10 +101,14 @@ func nameInStatus(object string) string {
 }
 
 func deletionFault(object string) fault {
-	return fault{name: "delete " + object, wantMention: nameInStatus(object), inject: func(e *testEnv) bool {
+	f := fault{name: "delete " + object, wantMention: nameInStatus(object), inject: func(e *testEnv) bool {
 		_, err := e.admin.Logical().DeleteWithContext(e.t.Context(), object)
 		return err == nil
 	}}
+	if secret, ok := strings.CutPrefix(object, "kv/data/"); ok { // the operator must choose the version
+		f.undo = func(e *testEnv) { e.mustRun("bao kv put kv/" + secret + " password=first") }
+	}
+	return f
 }
 
 // alternativeValues holds alternative values for specific fields. OpenBao would reject or ignore the

@@ -22,17 +22,6 @@ import (
 	"funlab.casa/omen/internal/testutil/proxy"
 )
 
-// after returns a result with only the output that follows substring. It fails the test if the
-// output does not contain substring.
-func (r *result) after(substring string) *result {
-	r.t.Helper()
-	_, rest, found := strings.Cut(r.stdout+r.stderr, substring)
-	if !found {
-		r.t.Fatalf("%s does not print %q:\n%s%s", r.command, substring, r.stdout, r.stderr)
-	}
-	return &result{t: r.t, command: r.command, code: r.code, stdout: rest}
-}
-
 // wantHintResolves checks that a hint fixes the problem that command reports with substring. It
 // runs the suggested command that starts with prefix. Afterwards, command must no longer print
 // substring.

@@ -28,6 +28,17 @@ func (r *result) runHint(prefix string, replacements ...string) *result {
 	return runShell(r.t, strings.NewReplacer(replacements...).Replace(r.findCommand(prefix)))
 }
 
+// after returns a result with only the output that follows substring. It fails the test if the
+// output does not contain substring.
+func (r *result) after(substring string) *result {
+	r.t.Helper()
+	_, rest, found := strings.Cut(r.stdout+r.stderr, substring)
+	if !found {
+		r.t.Fatalf("%s does not print %q:\n%s%s", r.command, substring, r.stdout, r.stderr)
+	}
+	return &result{t: r.t, command: r.command, code: r.code, stdout: rest}
+}
+
 // findCommand returns the first command in the output that starts with prefix. A command in
 // double quotes ends at the closing quote.
 func (r *result) findCommand(prefix string) string {

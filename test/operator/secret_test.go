@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestSecretFollowsRenamedHost follows the hints that set up the KV mount, store a host's secret,
@@ -28,7 +31,7 @@ func TestSecretFollowsRenamedHost(t *testing.T) {
 	const restic = "secrets = [\"restic\"]\n"
 	web := file("web", restic)
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv"})
-	runOmen(t, "", "plan", "-f", web).runHint("bao kv enable-versioning").expect(0)
+	runOmen(t, "", "plan", "-f", web).after("breaks the mount's other clients").runHint("bao kv enable-versioning").expect(0)
 	runOmen(t, "", "plan", "-f", web).expect(10, "grant permission to read the secret restic")
 	f.Delete("sys/mounts/kv")
 	runOmen(t, "", "plan", "-f", web).runHint("bao secrets enable").expect(0)
@@ -52,4 +55,21 @@ func TestSecretFollowsRenamedHost(t *testing.T) {
 	runOmen(t, "", "apply", "-y", "-f", file("www", "")).expect(0, "still has permission to read the secret restic")
 	runOmen(t, "", "apply", "-y", "--prune", "-f", file("www", "")).expect(0, "remove the permission to read the secret restic")
 	wantReadable("www")
+}
+
+// A new value at the host's own path would hide the shared secret from then on.
+func TestHintRestoresDeletedVersionOfSharedSecret(t *testing.T) {
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
+	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nsecrets = [\"app\"]\n", f.NewHost("web").ID))
+	runShell(t, "bao secrets enable -path=kv kv-v2").expect(0)
+	wait.For(t, time.Minute, "kv/ to accept a value", func() bool { return runShell(t, "bao kv put kv/shared/app password=good").code == 0 })
+	runOmenLine(t, "apply -y -f "+file).expect(0)
+	for _, verb := range []string{"delete", "destroy"} {
+		runShell(t, "bao kv "+verb+" -versions=$(bao kv put -field=version kv/shared/app password=wrong) kv/shared/app").expect(0)
+		got := runOmenLine(t, "plan -f "+file)
+		got.expectAbsent("kv/hosts")
+		got.after("kv/shared/app was deleted").runHint("bao kv rollback", "NUMBER", "1").expect(0)
+		runShell(t, "bao kv get -field=password kv/shared/app").expect(0, "good")
+	}
 }

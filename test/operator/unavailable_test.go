@@ -125,7 +125,7 @@ func TestDisappearingMountIsAnError(t *testing.T) {
 	f.Delete("sys/mounts/kv")
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	for name, read := range map[string]func(*openbao.Client){
-		"secret": func(c *openbao.Client) { c.ValueExists("shared/password") },
+		"secret": func(c *openbao.Client) { c.SecretState("shared/password") },
 		"roles":  func(c *openbao.Client) { c.ListKeys(fleettest.PKIPath + "/roles") },
 		"issued": func(c *openbao.Client) { c.ValidCertificates(fleettest.PKIPath) },
 	} {

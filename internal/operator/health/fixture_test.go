@@ -76,7 +76,7 @@ func newFixture(t *testing.T) *fixture {
 		Issuers:        sections("pki_int", []*openbao.CA{f.signer}),
 		IssuerSettings: sections("pki_int", snapshot.IssuerSettings{Usage: "issuing-certificates"}),
 		KV:             openbao.KVVersion2,
-		Secrets:        section(map[string]bool{"shared/app": true}),
+		Secrets:        section(map[string]openbao.SecretState{"shared/app": {HasValue: true}}),
 		Keylime:        keylimestatus.NewAttestations(&keylimestate.Fleet{Poll: &keylimestate.Poll{}}),
 	}
 	f.probe = &f.Listeners["now"][0]

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/observed"
@@ -84,7 +85,7 @@ func TestUnreadableSecretAffectsOnlyItsHost(t *testing.T) {
 	other := &snapshot.Host{Host: f.web.Host}
 	other.Name = "other"
 	f.Hosts = append(f.Hosts, other)
-	f.Secrets.Value["hosts/web/app"] = false
+	f.Secrets.Value["hosts/web/app"] = openbao.SecretState{}
 	f.Secrets.Err = io.EOF
 	if r := Assess(f.Snapshot, f.file); len(r.About("web")) > 0 {
 		t.Errorf("%q", describe(r))

@@ -148,6 +148,11 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{NotChecked, "has lost the time", func(f *fixture) { f.web.LastSeen, f.web.AKName = time.Time{}, "00" }},
 		{Problem, "no KV mount", func(f *fixture) { f.KV = openbao.KVMissing }},
 		{Problem, "has version 1", func(f *fixture) { f.KV = openbao.KVVersion1 }},
+		{Problem, "was deleted", func(f *fixture) {
+			for path := range f.Secrets.Value {
+				f.Secrets.Value[path] = openbao.SecretState{IsDeleted: true}
+			}
+		}},
 		{Problem, "has no value", func(f *fixture) { f.Secrets.Value = nil }},
 		{Problem, "cannot use the secret", func(f *fixture) { f.web.Report.Secrets[0].State = report.SecretFailed }},
 		{Warning, "has not fetched", func(f *fixture) { f.web.Report.Secrets[0].State = report.SecretAbsent }},

@@ -50,18 +50,22 @@ func (c *checker) checkKV(hosts []*host) bool {
 			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand("bao secrets enable -path=kv kv-v2")
 		return false
 	case openbao.KVVersion1:
-		c.addGlobalFinding(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").withCommand("bao kv enable-versioning kv")
+		c.addGlobalFinding(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").withHint(capitalize(planner.KVUpgradeHint) + ".")
 		return false
 	default:
 		return true
 	}
 }
 
-func (c *checker) checkSecret(h *host, name string, hasValue map[string]bool) {
+func (c *checker) checkSecret(h *host, name string, states map[string]openbao.SecretState) {
 	own := fleet.HostSecretPath(h.Name, name)
 	shared := fleet.SharedSecretPath(name)
 	reported := planner.ReportedSecret(h.LastReport(), name)
-	switch code := condition.OfSecret(reported, !hasValue[own] && !hasValue[shared]); {
+	deleted, restoreHint := planner.DeletedSecret(states, h.Name, name)
+	switch code := condition.OfSecret(reported, !states[own].HasValue && !states[shared].HasValue); {
+	case code == condition.SecretWithoutValue && deleted != "":
+		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value, because the latest version of %s was deleted.", name, deleted).
+			withHint(capitalize(restoreHint) + ".")
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			withHint(`Store a value, or remove the secret from fleet.toml and run "omen apply --prune".`).withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))

@@ -27,9 +27,14 @@ func (c *Client) KV() KV {
 	return KVMissing
 }
 
-// ValueExists reports whether a secret below kv/ has a current value, without reading the value. A
-// secret without keys has no value.
-func (c *Client) ValueExists(path string) bool {
-	keys, _ := c.Read("kv/subkeys/" + path)["subkeys"].(Fields)
-	return len(keys) > 0
+// SecretState describes the latest version of a secret.
+type SecretState struct {
+	HasValue  bool // a secret without keys has no value
+	IsDeleted bool // the version was deleted or destroyed, but earlier versions may remain
+}
+
+// SecretState returns the state of a secret below kv/, without reading its value.
+func (c *Client) SecretState(path string) SecretState {
+	version := Get[struct{ Subkeys, Metadata Fields }](c, "kv/subkeys/"+path)
+	return SecretState{HasValue: len(version.Subkeys) > 0, IsDeleted: version.Subkeys == nil && version.Metadata != nil}
 }

@@ -102,7 +102,9 @@ func TestCompareSecretsAndTrust(t *testing.T) {
 		"a bad value": {previous: secretLine, file: secretLine, mutate: setSecretState(report.SecretFailed), want: []string{"! the host cannot use the secret restic"}},
 		"no value": {
 			previous: secretLine, file: secretLine, want: []string{"! the secret restic has no value yet"},
-			mutate: func(o *Observed) { o.SecretExists["hosts/a/restic"], o.SecretExists["shared/restic"] = false, false },
+			mutate: func(o *Observed) {
+				o.SecretStates = map[string]openbao.SecretState{"hosts/a/restic": {}, "shared/restic": {}}
+			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -39,9 +39,9 @@ type Observed struct {
 	// has an uncertified TPM.
 	EKClasses []string
 	KV        openbao.KV // state of the kv/ mount; read only if the file has secrets
-	// SecretExists records whether each path below kv/ has a value. A path is absent if it was not
+	// SecretStates holds the state of each path below kv/. A path is absent if it was not
 	// checked or the check failed.
-	SecretExists map[string]bool
+	SecretStates map[string]openbao.SecretState
 
 	// Keylime is read only if the file has Keylime hosts. KeylimeUnsupported is true if the plugin
 	// is too old to store Keylime records.
@@ -73,7 +73,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 	return &Observed{
 		Fleet: f, Hosts: map[string]openbao.Host{}, LastBoots: map[string]*openbao.BootVerdict{},
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
-		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretExists: map[string]bool{},
+		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretStates: map[string]openbao.SecretState{},
 		RevokedCerts: map[string]bool{}, Keylime: keylimestatus.NewAttestations(nil),
 		EarlierRoles: map[string]*pkirole.Role{}, UnreadableRoles: map[string]error{}, LoginKeys: map[string]loginkey.Public{},
 	}

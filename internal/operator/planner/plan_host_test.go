@@ -200,7 +200,7 @@ func TestRenameDeletesOnlyRenamedHost(t *testing.T) {
 		}, want: "bao delete pki_int/roles/b.apache"},
 		"secret may be lost": {lines: `secrets = ["key"]`, want: "cannot tell whether"},
 		"secret was copied": {lines: `secrets = ["key"]`, change: func(in *planInput) {
-			in.SecretExists = map[string]bool{"hosts/a/key": true, "hosts/b/key": true}
+			in.SecretStates = map[string]openbao.SecretState{"hosts/a/key": {HasValue: true}, "hosts/b/key": {HasValue: true}}
 		}, want: "/rename"},
 		"same TPM":                 {lines: sameTPMLine, want: "/rename", unwanted: "/replace"},
 		"neither name is enrolled": {change: withoutRecord, want: "ssh b", unwanted: "/rename"},

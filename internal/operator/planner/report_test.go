@@ -30,7 +30,7 @@ func TestNoReportStopsWithdrawalOrRequirement(t *testing.T) {
 				in.Version = "0.4.0"
 				in.KV = openbao.KVVersion2
 				in.Hosts["old"] = openbao.Host{Name: "old"}
-				in.SecretExists = map[string]bool{"hosts/old/app": true, "hosts/a/app": false}
+				in.SecretStates = map[string]openbao.SecretState{"hosts/old/app": {HasValue: true}, "hosts/a/app": {}}
 				in.Policies["a"] += pkiRoleRules("pki_int/roles/a.shop", "old_int/roles/a.shop")
 				r := must.Get(report.Decode([]byte(`{"version": "1", ` + fields + "}")))(t)
 				r.Document = document

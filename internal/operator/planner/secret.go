@@ -3,6 +3,7 @@
 package planner
 
 import (
+	"fmt"
 	"slices"
 
 	"funlab.casa/omen/attest/report"
@@ -15,7 +16,7 @@ import (
 )
 
 // SecretPathsToCheck returns the paths below kv/ that [Compare] needs for h. The caller must check
-// them and store the results in [Observed.SecretExists].
+// them and store the results in [Observed.SecretStates].
 func (o *Observed) SecretPathsToCheck(h *fleet.Host) (paths []string) {
 	_, isRenamed := o.Hosts[h.PreviousName]
 	for _, name := range h.Secrets {
@@ -40,10 +41,27 @@ func ReportedSecret(r *report.Report, name string) report.Secret {
 	return report.Secret{}
 }
 
+// DeletedSecret returns the path at which the latest version of a host's secret was deleted, or "". The
+// hint leaves the choice of a version to the operator, because a deleted value may be wrong or leaked.
+func DeletedSecret(states map[string]openbao.SecretState, host, name string) (path, hint string) {
+	for _, candidate := range []string{fleet.HostSecretPath(host, name), fleet.SharedSecretPath(name)} {
+		if states[candidate].IsDeleted {
+			path = "kv/" + candidate
+			return path, fmt.Sprintf(`list its versions with "%s", and restore a good version with "%s". Or store a new value at that path, with all its keys`,
+				termsafe.Command("bao", "kv", "metadata", "get", path), termsafe.Command("bao", "kv", "rollback", "-version=NUMBER", path))
+		}
+	}
+	return "", ""
+}
+
+// KVUpgradeHint is the remedy for a kv/ of version 1, which other programs may depend on.
+const KVUpgradeHint = "an upgrade cannot be undone, and breaks the mount's other clients until they and their policies use kv/data/PATH instead of kv/PATH. " +
+	`If there are none, or they are ready, run "bao kv enable-versioning kv"`
+
 // isKnownMissing reports whether a path below kv/ was checked and has no value.
 func (o *Observed) isKnownMissing(path string) bool {
-	hasValue, known := o.SecretExists[path]
-	return known && !hasValue
+	state, known := o.SecretStates[path]
+	return known && !state.HasValue
 }
 
 // checkSecrets rejects secrets unless kv/ is a KV version 2 mount. It also rejects a rename that
@@ -58,10 +76,10 @@ func (c *comparison) checkSecrets() {
 				c.Add(h.LineOf("secrets"), "create it: bao secrets enable -path=kv kv-v2", "%s has secrets, but there is no KV mount at kv/", h.Name)
 				return
 			case c.observed.KV == openbao.KVVersion1:
-				c.Add(h.LineOf("secrets"), "upgrade it: bao kv enable-versioning kv", "%s has secrets, but the KV mount at kv/ has version 1", h.Name)
+				c.Add(h.LineOf("secrets"), KVUpgradeHint, "%s has secrets, but the KV mount at kv/ has version 1 instead of 2", h.Name)
 				return
 			case c.observed.nameOf(h) == h.Name: // the plan does not rename the host
-			case c.observed.SecretExists[from] && c.observed.isKnownMissing(to):
+			case c.observed.SecretStates[from].HasValue && c.observed.isKnownMissing(to):
 				c.Add(h.LineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s. Copy it to the new host name first", h.Name, name)
 			case c.observed.mayLoseSecret(h, name):
@@ -76,7 +94,7 @@ func (c *comparison) checkSecrets() {
 // case unless omen can confirm that the old path has no value or that the new path has one. It may
 // lack the permission to check. A host deletes its copy of a secret that has no value in OpenBao.
 func (o *Observed) mayLoseSecret(h *fleet.Host, secret string) bool {
-	return !o.isKnownMissing(fleet.HostSecretPath(h.PreviousName, secret)) && !o.SecretExists[fleet.HostSecretPath(h.Name, secret)]
+	return !o.isKnownMissing(fleet.HostSecretPath(h.PreviousName, secret)) && !o.SecretStates[fleet.HostSecretPath(h.Name, secret)].HasValue
 }
 
 // compareSecrets records a drift for each secret that has no value, or that the host has not
@@ -88,6 +106,10 @@ func (dc *driftCollector) compareSecrets(r *report.Report) {
 		reported := ReportedSecret(r, name)
 		switch condition.OfSecret(reported, lacksValue) {
 		case condition.SecretWithoutValue:
+			if path, hint := DeletedSecret(dc.observed.SecretStates, dc.host.Name, name); path != "" {
+				dc.addDrift(false, hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
+				continue
+			}
 			dc.addDrift(false, "store one: "+termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "the secret %s has no value yet", name)
 		case condition.SecretUnusable:
 			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)

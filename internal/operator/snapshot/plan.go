@@ -144,6 +144,6 @@ func (r *reader) fillSecrets(o *planner.Observed, entries []*fleet.Host) {
 	r.readSecrets(paths)
 	o.KV = r.KV
 	if o.KV == openbao.KVVersion2 {
-		o.SecretExists = r.Secrets.requireIfAllowed(r.bao)
+		o.SecretStates = r.Secrets.requireIfAllowed(r.bao)
 	}
 }

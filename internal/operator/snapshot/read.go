@@ -195,10 +195,10 @@ func (r *reader) readSecrets(paths []string) {
 		return
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
-	sections := openbao.ParallelMap(paths, func(path string) Section[bool] {
-		return readSection(r.bao, func(bao *openbao.Client) bool { return bao.ValueExists(path) })
+	sections := openbao.ParallelMap(paths, func(path string) Section[openbao.SecretState] {
+		return readSection(r.bao, func(bao *openbao.Client) openbao.SecretState { return bao.SecretState(path) })
 	})
-	r.Secrets.Value = map[string]bool{}
+	r.Secrets.Value = map[string]openbao.SecretState{}
 	for i, section := range sections {
 		switch {
 		case section.Err == nil:
