@@ -114,7 +114,7 @@ func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host)
 	case 0:
 		f.withCommand(initCommand)
 	case 1:
-		f.withCommand(termsafe.Command("bao", "write", mount+"/config/issuers", "default="+usable[0].ID))
+		f.withCommand(usable[0].MakeDefaultCommand())
 	default:
 		f.withHint("Set the field default in " + mount + "/config/issuers to the issuer that was in use.")
 	}
@@ -143,12 +143,16 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 			longest = max(longest, cert.PKIRole.MaxLifetime())
 		}
 	}
-	for _, ca := range pathToRoot(signer.Chain) {
+	for _, ca := range openbao.PathToRoot(signer.Chain) {
 		remaining := ca.NotAfter.Sub(c.Time)
 		switch {
 		case remaining <= 0:
-			c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining)).
-				withHint("Run this command twice.").withCommand(replaceCommand)
+			f := c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining))
+			if successor := openbao.Successor(ca, c.Issuers[signer.Mount].Value, c.Time); successor != nil {
+				f.withHint("The mount has a valid issuer under the same root. Make it the default.").withCommand(successor.MakeDefaultCommand() + " && " + initCommand)
+			} else {
+				f.withHint("Run this command twice.").withCommand(replaceCommand)
+			}
 		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Time, longest) != alarm.None:
 			c.addGlobalFinding(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
 				withHint("If only the intermediate CA expires, you can renew it and keep the root. " +
@@ -159,25 +163,10 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 
 const replaceCommand = "omen ca replace"
 
-// pathToRoot returns chain[0] followed by its ancestors in chain, up to the nearest root.
-func pathToRoot(chain []*x509.Certificate) []*x509.Certificate {
-	path := chain[:1:1]
-	for last := chain[0]; !x509util.IsSelfSignedCA(last); last = path[len(path)-1] {
-		parents := lists.Filter(chain, func(ca *x509.Certificate) bool {
-			return issuer.SignedBy(last, ca) && !slices.ContainsFunc(path, ca.Equal)
-		})
-		if len(parents) == 0 {
-			break
-		}
-		path = append(path, parents[max(0, slices.IndexFunc(parents, x509util.IsSelfSignedCA))])
-	}
-	return path
-}
-
 // checkCRLs checks the CRL of each CA in the issuer's chain whose key is in OpenBao. Renewals do
 // not need CRLs, but clients that check them reject every certificate once a CRL has expired.
 func (c *checker) checkCRLs(signer *openbao.CA, hosts []*host) {
-	path := pathToRoot(signer.Chain)
+	path := openbao.PathToRoot(signer.Chain)
 	for _, mount := range slices.Sorted(maps.Keys(c.Issuers)) {
 		c.isReadable(StepSign, hosts, "the issuers of "+mount, c.Issuers[mount].Err)
 		for _, ca := range c.Issuers[mount].Value {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -28,7 +29,7 @@ func (c *comparison) checkCAExpiry() {
 		if len(chain) == 0 {
 			continue
 		}
-		ca := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		ca := slices.MinFunc(openbao.PathToRoot(chain), func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		if ca.NotAfter.Before(c.observed.Time.Add(longestTTL[mount])) {
 			c.warnf("certificates from %s cannot be valid for %s, because the CA %q expires at %s. Replace the CA, or set a shorter ttl",
 				mount, fleet.FormatLifetime(longestTTL[mount]), cmp.Or(ca.Subject.CommonName, ca.Subject.String()), termsafe.Time(ca.NotAfter))

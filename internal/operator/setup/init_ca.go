@@ -78,7 +78,7 @@ func (i *initializer) planPKI() {
 	if i.isMounted && i.defaultChains[path] != nil {
 		noteMissingPathLimits(i.Plan, i.Bao.CAs(path), i.desired.PKI.Roots())
 	}
-	i.noteExpiry(path)
+	i.checkExpiry(path)
 	i.planSettings(path)
 	i.planRootCRL(path)
 }
@@ -86,6 +86,26 @@ func (i *initializer) planPKI() {
 // separateMountHint offers new mounts instead of a path that is taken.
 func (i *initializer) separateMountHint(path string) string {
 	return "pass " + termsafe.Command("--pki", unusedMountName(i.mounts, path)) + " to give Omen a separate mount with a new CA, which affects no other client"
+}
+
+// checkExpiry refuses to adopt a mount whose default issuer has expired. The fleet's current mount gets
+// only a note, because "omen init" also repairs and upgrades the rest of the setup.
+func (i *initializer) checkExpiry(path string) {
+	chain := i.defaultChains[path]
+	if chain == nil || time.Now().Before(chain[0].NotAfter) {
+		i.noteExpiry(path)
+		return
+	}
+	message := fmt.Sprintf("the default issuer of %s, %q, expired at %s", path, x509util.CommonName(chain[0]), termsafe.Time(chain[0].NotAfter))
+	if path == i.current.PKI.Path {
+		i.Notef(`%s, so no host can renew. "omen status" shows the remedy`, message)
+		return
+	}
+	hint := "make a valid issuer the mount's default, or " + i.separateMountHint(path)
+	if successor := openbao.Successor(chain[0], i.Bao.CAs(path), time.Now()); successor != nil {
+		hint = "the mount has a valid issuer under the same root. Make it the default: " + successor.MakeDefaultCommand()
+	}
+	i.Bao.Failf(hint, "%s", message)
 }
 
 // noteExpiry adds a note about the first CA of a mount that expires within 180 days. A root that

@@ -4,6 +4,7 @@ package setup
 
 import (
 	"strings"
+	"time"
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
@@ -63,9 +64,12 @@ func (i *initializer) capExpiryChanges(path string) (changes []openbao.Change) {
 	if i.defaultChains[path] == nil {
 		return append(changes, openbao.Patch(path+"/issuer/default", fields))
 	}
-	for id := range i.Bao.Issuers(path) {
-		if issuer := i.Bao.Read(path + "/issuer/" + id); issuer["key_id"] != "" && issuer["leaf_not_after_behavior"] != "truncate" {
-			changes = append(changes, openbao.Patch(path+"/issuer/"+id, fields))
+	for _, ca := range i.Bao.CAs(path) {
+		if time.Now().After(ca.Certificate().NotAfter) { // it would return expired certificates instead of errors
+			continue
+		}
+		if issuer := i.Bao.Read(ca.Path()); issuer["key_id"] != "" && issuer["leaf_not_after_behavior"] != "truncate" {
+			changes = append(changes, openbao.Patch(ca.Path(), fields))
 		}
 	}
 	return changes

@@ -29,7 +29,7 @@ func TestInitDescribesEffectsOnOtherClients(t *testing.T) {
 		"shared CA expires": {want: "Renew it", unwanted: "omen ca replace", change: func(f *initFixture) {
 			f.mount("pki_int", "")
 			f.addSiteRole("pki_int", "lab", "default")
-			f.useSigner(f.root, expired)
+			f.useSigner(f.root, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(day) })
 		}},
 	}.run(t)
 }
