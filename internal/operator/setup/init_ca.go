@@ -62,7 +62,7 @@ func (i *initializer) planPKI() {
 	case exists && mount.Type != "pki":
 		i.Bao.Failf("name a PKI mount with --pki MOUNT", "%s is a mount of type %s", path, mount.Type)
 	case exists && mount.Description != SignerMountDescription && configured == "":
-		i.Bao.Failf(i.separateMountHint(path)+". To share the existing CA and change its mount's settings, pass "+termsafe.Command("--pki", path)+" and no --domain",
+		i.Bao.Failf(i.separateMountHint(path)+". To share the existing CA and change its mount's settings, use no --domain, and pass "+termsafe.Command("--pki", path),
 			"PKI mount %s already exists and was not created by omen", path)
 	case i.defaultChains[path] == nil:
 		i.createSigner(path)
