@@ -30,7 +30,7 @@ type serviceFacts struct {
 	settling bool
 }
 
-// WrongLeafHint is the remedy for a service that presents another certificate than the installed certificate.
+// WrongLeafHint applies if the served certificate differs from the installed certificate.
 const WrongLeafHint = "check that the service's configuration, with its included files, names only omen-agent's certificate for this site, and then make the service load it"
 
 // state returns the observed state, and the reason for an alarm if the service needs one. The unit decides

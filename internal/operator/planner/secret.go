@@ -54,7 +54,7 @@ func DeletedSecret(states map[string]openbao.SecretState, host, name string) (pa
 	return "", ""
 }
 
-// KVUpgradeHint is the remedy for a kv/ of version 1, which other programs may depend on.
+// KVUpgradeHint states the consequences first, because other programs may depend on a kv/ of version 1.
 const KVUpgradeHint = "an upgrade cannot be undone, and breaks the mount's other clients until they and their policies use kv/data/PATH instead of kv/PATH. " +
 	`If there are none, or they are ready, run "bao kv enable-versioning kv"`
 
