@@ -5,6 +5,7 @@ package operator
 import (
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,23 +15,40 @@ import (
 // The site has imported a new intermediate CA, and has left the expired CA as the default.
 func TestHintsReplaceExpiredDefaultIssuer(t *testing.T) {
 	f := server.NewFleet(t)
-	for _, mount := range []string{"site_root", "site"} {
+	for _, mount := range []string{"site_root", "other_root", "site"} {
 		f.Write("sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	}
-	f.Write("site_root/root/generate/internal", map[string]any{"common_name": "Site", "key_type": "ec", "ttl": "87600h"})
-	addIssuer := func(ttl string) {
-		runShell(t, "bao write -field=csr site/intermediate/generate/internal key_type=ec common_name="+ttl+
-			" | bao write -field=certificate site_root/root/sign-intermediate csr=- format=pem_bundle ttl="+ttl+
-			" | bao write site/intermediate/set-signed certificate=-").expect(0)
+	for _, root := range []string{"site_root", "other_root"} {
+		f.Write(root+"/root/generate/internal", map[string]any{"common_name": root, "key_type": "ec", "ttl": "87600h"})
 	}
-	addIssuer("1s")
+	addIssuer := func(root, name, ttl string) (path string, serial any) {
+		request := f.Write("site/intermediate/generate/internal", map[string]any{"common_name": name, "key_type": "ec"})
+		signed := f.Write(root+"/root/sign-intermediate", map[string]any{"csr": request["csr"], "ttl": ttl})
+		imported := f.Write("site/intermediate/set-signed", map[string]any{"certificate": signed["certificate"]})
+		f.Write("site/issuers/import/cert", map[string]any{"pem_bundle": signed["issuing_ca"]})
+		return "site/issuer/" + strings.Trim(fmt.Sprint(imported["imported_issuers"]), "[]"), signed["serial_number"]
+	}
+	addIssuer("site_root", "expired", "1s")
 	expired := fmt.Sprint(f.Read("site/config/issuers")["default"])
 	expiry := time.Now().Add(time.Second)
 	wait.For(t, time.Minute, "the issuer to expire", func() bool { return time.Now().After(expiry) })
 	command := "init -y --pki site --address " + os.Getenv("BAO_ADDR")
 	runOmenLine(t, command).expect(1, "expired at", "a separate mount")
 
-	addIssuer("43800h")
+	// None of these three issuers may become the default.
+	addIssuer("other_root", "foreign", "43800h")
+	_, serial := addIssuer("site_root", "revoked-by-root", "43800h")
+	f.Write("site_root/revoke", map[string]any{"serial_number": serial})
+	revoked, _ := addIssuer("site_root", "revoked-in-mount", "43800h")
+	f.Write(revoked+"/revoke", nil)
+	runOmenLine(t, command).expect(1, "expired at", "a separate mount")
+
+	// The operator must choose between two valid issuers.
+	addIssuer("site_root", "first", "43800h")
+	second, _ := addIssuer("site_root", "second", "43800h")
+	runOmenLine(t, command).expect(1, "expired at", "a separate mount")
+
+	f.Delete(second)
 	runOmenLine(t, command).after("expired at").runHint("bao write").expect(0)
 	runOmenLine(t, command).expect(0)
 	if got := f.Read("site/issuer/" + expired)["leaf_not_after_behavior"]; got != "err" {

@@ -148,7 +148,7 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 		switch {
 		case remaining <= 0:
 			f := c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining))
-			if successor := openbao.Successor(ca, c.Issuers[signer.Mount].Value, c.Time); successor != nil {
+			if successor := c.Successors[signer.Mount]; successor != nil {
 				f.withHint("The mount has a valid issuer under the same root. Make it the default.").withCommand(successor.MakeDefaultCommand() + " && " + initCommand)
 			} else {
 				f.withHint("Run this command twice.").withCommand(replaceCommand)

@@ -5,7 +5,6 @@ package openbao
 import (
 	"crypto/x509"
 	"slices"
-	"time"
 
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -26,25 +25,6 @@ func PathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 		path = append(path, parents[max(0, slices.IndexFunc(parents, x509util.IsSelfSignedCA))])
 	}
 	return path
-}
-
-// Successor returns the issuer that can replace an expired intermediate CA without a change of trust.
-// Importing such an issuer does not make it the default. The result is nil unless cas has exactly one.
-func Successor(expired *x509.Certificate, cas []*CA, now time.Time) *CA {
-	successors := lists.Filter(cas, func(ca *CA) bool {
-		path := PathToRoot(ca.Chain)
-		if ca.KeyID == "" || len(path) < 2 {
-			return false
-		}
-		if slices.ContainsFunc(path, func(c *x509.Certificate) bool { return now.After(c.NotAfter) }) {
-			return false
-		}
-		return issuer.SignedBy(expired, path[1])
-	})
-	if len(successors) != 1 {
-		return nil
-	}
-	return successors[0]
 }
 
 // MakeDefaultCommand returns the command that makes ca the default issuer of its mount.

@@ -102,7 +102,7 @@ func (i *initializer) checkExpiry(path string) {
 		return
 	}
 	hint := "make a valid issuer the mount's default, or " + i.separateMountHint(path)
-	if successor := openbao.Successor(chain[0], i.Bao.CAs(path), time.Now()); successor != nil {
+	if successor := i.Bao.Successor(chain[0], path, i.mounts.PathsOfType("pki")); successor != nil {
 		hint = "the mount has a valid issuer under the same root. Make it the default: " + successor.MakeDefaultCommand()
 	}
 	i.Bao.Failf(hint, "%s", message)

@@ -4,6 +4,7 @@ package snapshot
 
 import (
 	"crypto/x509"
+	"maps"
 	"slices"
 
 	"funlab.casa/omen/internal/operator/openbao"
@@ -33,6 +34,7 @@ func (s *Snapshot) Signer(mount string) *openbao.CA {
 func (r *reader) readIssuers() {
 	r.Issuers = map[string]Section[[]*openbao.CA]{}
 	r.IssuerSettings = map[string]Section[IssuerSettings]{}
+	r.Successors = map[string]*openbao.CA{}
 	r.CRLs = map[string]Section[*x509.RevocationList]{}
 	var used []string
 	if r.Fleet.Value.Digest != "" {
@@ -56,6 +58,9 @@ func (r *reader) readIssuers() {
 		if signer := r.Signer(mount); signer != nil {
 			r.IssuerSettings[mount] = readSection(r.bao, func(bao *openbao.Client) IssuerSettings { return openbao.Get[IssuerSettings](bao, signer.Path()) })
 			r.readCRLs(signer.Chain)
+			if r.Time.After(signer.Certificate().NotAfter) {
+				r.Successors[mount] = r.bao.Successor(signer.Certificate(), mount, slices.Collect(maps.Keys(r.Issuers)))
+			}
 		}
 	}
 }
