@@ -55,6 +55,7 @@ func TestCommandsShowHostReports(t *testing.T) {
 	hostReport.Alarms = nil
 	sendReport(first, report.Served)
 	runOmen(t, "", "host", "--json", "web").expect(0, `"issued_not_installed": ?"[0-9a-f:]+"`)
+	runOmen(t, "", "hosts", "--json").expect(0, `"issued_not_installed": ?"[0-9a-f:]+"`)
 	sendReport(second, report.Served)
 	runOmen(t, "", "plan", "-f", file).expect(0, "^nothing to do", "! old  the host is quarantined")
 	runOmen(t, "", "hosts", "--problems", "web").expect(0, "^$")
