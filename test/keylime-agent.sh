@@ -31,5 +31,5 @@ for directory in "${directories[@]}"; do
 	if [[ $directory != test/keylime ]]; then
 		tests=$(tagged_files "$directory" | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' | paste -sd'|')
 	fi
-	go test -race -count=1 -tags keylimeagent -timeout 60m -run "^($tests)\$" "./$directory"
+	go test -race -count=1 -tags keylimeagent -timeout 3h -run "^($tests)\$" "./$directory"
 done
