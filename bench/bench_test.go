@@ -55,13 +55,16 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
-	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33, "notes": ["a"]}`), 0o644))
+	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33, "notes": ["herd: kept", "plan: outdated"]}`), 0o644))
 	selected, err := selectGroups("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,cost,fleet")
 	if err == nil {
 		err = b.loadPreviousResults(selected)
 	}
 	if err != nil || b.metrics["herd_10000_seconds"] != 33 || !slices.Equal(b.reusedGroups, []string{"herd"}) {
 		t.Errorf("%v, %v, %v", b.metrics, b.reusedGroups, err)
+	}
+	if !slices.Equal(b.notes, []string{"herd: kept"}) {
+		t.Errorf("notes = %q, want only those of the group that is not measured again", b.notes)
 	}
 }
 

@@ -86,7 +86,8 @@ type bench struct {
 	version      string // version of the binaries in bin/
 	buildDir     string // temporary directory for binaries built for this run
 	metrics      map[string]float64
-	notes        []string // raw observations, for results.json
+	currentGroup string
+	notes        []string // raw observations for results.json, each prefixed with its group
 	reusedGroups []string // groups whose metrics are from an earlier run
 }
 
@@ -114,6 +115,7 @@ func (b *bench) run(ctx context.Context, selected []group) error {
 	}
 	var failures []error // later groups still run, so that one long run shows every failure
 	for _, g := range selected {
+		b.currentGroup = g.name
 		start := time.Now()
 		metrics, err := g.measure(ctx, b)
 		if err != nil {
@@ -153,7 +155,7 @@ func (b *bench) fullOrShort(full, short int) int {
 // notef records an observation for results.json and prints it to stderr.
 func (b *bench) notef(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
-	b.notes = append(b.notes, line)
+	b.notes = append(b.notes, b.currentGroup+": "+line)
 	fmt.Fprintln(os.Stderr, "bench:", line)
 }
 

@@ -30,7 +30,7 @@ func (b *bench) writeResults(markdown string) error {
 	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(markdown), 0o644)
 }
 
-// loadPreviousResults loads the metrics from results.json. It also records
+// loadPreviousResults loads the metrics and notes from results.json. It also records
 // the groups whose results are carried over.
 func (b *bench) loadPreviousResults(measuredGroups []group) error {
 	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
@@ -49,6 +49,16 @@ func (b *bench) loadPreviousResults(measuredGroups []group) error {
 	for name, result := range results {
 		if value, ok := result.(float64); ok {
 			b.metrics[name] = value
+		}
+	}
+	var previous struct{ Notes []string }
+	if err := json.Unmarshal(data, &previous); err != nil {
+		return err
+	}
+	for _, note := range previous.Notes {
+		name, _, _ := strings.Cut(note, ": ")
+		if !slices.ContainsFunc(measuredGroups, func(g group) bool { return g.name == name }) {
+			b.notes = append(b.notes, note)
 		}
 	}
 	return nil
