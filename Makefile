@@ -122,7 +122,7 @@ vulncheck: ## check all Go modules for known vulnerabilities; needs the online d
 fuzz: ## fuzz every parser of network input, each for FUZZTIME (default 20s)
 	@test/fuzz.sh $(FUZZTIME)
 
-bench: servers build packages ## run all benchmarks, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (needs root; about 80 minutes on two cores; fails on a missed target)
+bench: servers build packages ## run all benchmarks, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (needs root; up to two hours on two cores; fails on a missed target)
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')

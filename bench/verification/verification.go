@@ -11,8 +11,8 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
-// Measure returns all metrics of this package. Each ratio is the median over the given number of
-// pairs.
+// Measure returns all metrics of this package. Each ratio is the median over at least the given
+// number of pairs.
 func Measure(ctx context.Context, pairs int) (metrics map[string]float64, err error) {
 	log, err := proof.UbuntuLog(ctx)
 	if err != nil {
@@ -81,7 +81,8 @@ func measureRenewal(ctx context.Context, m *proof.Machine, pairs int, metrics ma
 	if err != nil {
 		return err
 	}
-	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(pairs, func() error { return omenRenewal(p) }, baseline)
+	// This ratio is within a few percent of its target, and the median of 31 pairs varies by as much.
+	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(15*pairs, func() error { return omenRenewal(p) }, baseline)
 	if err != nil {
 		return err
 	}
