@@ -5,10 +5,8 @@
 package operator
 
 import (
-	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"runtime"
 	"strings"
 	"testing"
@@ -16,24 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/proxy"
 )
-
-// openBaoProxy returns a handler that forwards requests to the server at $BAO_ADDR.
-func openBaoProxy(t *testing.T) http.Handler {
-	t.Helper()
-	caPEM := must.Get(os.ReadFile(os.Getenv("BAO_CACERT")))(t)
-	return must.Get(proxy.Forward(os.Getenv("BAO_ADDR"), caPEM))(t)
-}
-
-// runThroughProxy runs a shell command whose BAO_ADDR points to handler, served over TLS with a
-// separate CA.
-func runThroughProxy(t *testing.T, handler http.Handler, command string) *result {
-	t.Helper()
-	front := proxy.ServeTLS(t, handler)
-	defer front.Close()
-	return runShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, front.CAFile, command))
-}
 
 // runOnWorkstation runs a shell command in a new network namespace. The command can reach a load
 // balancer in front of OpenBao, but not the nodes themselves.

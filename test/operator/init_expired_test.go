@@ -35,20 +35,32 @@ func TestHintsReplaceExpiredDefaultIssuer(t *testing.T) {
 	command := "init -y --pki site --address " + os.Getenv("BAO_ADDR")
 	runOmenLine(t, command).expect(1, "expired at", "a separate mount")
 
-	// None of these three issuers may become the default.
+	// None of these four issuers may become the default.
 	addIssuer("other_root", "foreign", "43800h")
-	_, serial := addIssuer("site_root", "revoked-by-root", "43800h")
+	revokedByRoot, serial := addIssuer("site_root", "revoked-by-root", "43800h")
 	f.Write("site_root/revoke", map[string]any{"serial_number": serial})
 	revoked, _ := addIssuer("site_root", "revoked-in-mount", "43800h")
 	f.Write(revoked+"/revoke", nil)
+	request := f.Write("other_root/intermediate/generate/internal", map[string]any{"common_name": "keyless", "key_type": "ec"})
+	keyless := f.Write("site_root/root/sign-intermediate", map[string]any{"csr": request["csr"], "ttl": "43800h"})
+	f.Write("site/issuers/import/cert", map[string]any{"pem_bundle": keyless["certificate"]})
 	runOmenLine(t, command).expect(1, "expired at", "a separate mount")
 
 	// The operator must choose between two valid issuers.
-	addIssuer("site_root", "first", "43800h")
+	first, _ := addIssuer("site_root", "first", "43800h")
 	second, _ := addIssuer("site_root", "second", "43800h")
 	runOmenLine(t, command).expect(1, "expired at", "a separate mount")
 
 	f.Delete(second)
+	runOmenLine(t, command).expect(1, "a valid issuer under the same root")
+
+	// The only remaining candidate is unreadable, so it may be revoked.
+	f.Delete(revoked)
+	f.Delete(revokedByRoot)
+	got := runThroughProxy(t, denyingProxy(t, first), "omen init -y --pki site --address $BAO_ADDR")
+	got.expect(1, "expired at", "a separate mount")
+	got.expectAbsent("bao write")
+
 	runOmenLine(t, command).after("expired at").runHint("bao write").expect(0)
 	runOmenLine(t, command).expect(0)
 	if got := f.Read("site/issuer/" + expired)["leaf_not_after_behavior"]; got != "err" {
@@ -57,6 +69,15 @@ func TestHintsReplaceExpiredDefaultIssuer(t *testing.T) {
 
 	f.Write("site/config/issuers", map[string]any{"default": expired})
 	runOmenLine(t, command).expect(0, "no host can renew")
-	runOmenLine(t, "status").after("Make it the default").runHint("bao write").expect(0)
+
+	// An unreadable issuer justifies neither a new default nor a new root.
+	got = runThroughProxy(t, denyingProxy(t, first), "omen status")
+	got.expect(10, "expired", "may not read the other issuers of site")
+	got.expectAbsent("config/issuers")
+	got.expectAbsent("omen ca replace")
+
+	// The CRL of a root outside OpenBao is unknown.
+	f.Delete("sys/mounts/site_root")
+	runOmenLine(t, "status").after("cannot see whether").runHint("bao write").expect(0)
 	runOmenLine(t, "status").expectAbsent("expired")
 }

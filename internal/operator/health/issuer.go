@@ -148,9 +148,12 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 		switch {
 		case remaining <= 0:
 			f := c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining))
-			if successor := c.Successors[signer.Mount]; successor != nil {
-				f.withHint("The mount has a valid issuer under the same root. Make it the default.").withCommand(successor.MakeDefaultCommand() + " && " + initCommand)
-			} else {
+			switch successor := c.Successors[signer.Mount]; {
+			case !c.isReadable(StepSign, hosts, "the other issuers of "+signer.Mount, successor.Err):
+				f.withHint("The remedy depends on the mount's other issuers. Check again once omen can read them.")
+			case successor.Value != nil:
+				f.withHint(capitalize(successor.Value.Advice()) + ".").withCommand(successor.Value.MakeDefaultCommand() + " && " + initCommand)
+			default:
 				f.withHint("Run this command twice.").withCommand(replaceCommand)
 			}
 		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Time, longest) != alarm.None:

@@ -7,20 +7,39 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/issuer"
 )
 
-// Successor returns the issuer of mount that can replace an expired intermediate CA without a change
-// of trust. Importing such an issuer does not make it the default. Successor looks for the parent's
-// CRL in pkiMounts. The result is nil unless exactly one issuer qualifies, and if a request fails.
-// Successor never stops the client.
-func (c *Client) Successor(expired *x509.Certificate, mount string, pkiMounts []string) *CA {
-	child := c.Child()
-	successors := lists.Filter(child.CAs(mount), func(ca *CA) bool {
-		return canReplace(ca, expired) && !child.isRevoked(ca, pkiMounts)
-	})
-	if child.Err() != nil || len(successors) != 1 {
+// A Successor is an issuer that can replace an expired intermediate CA without a change of trust.
+// Importing such an issuer does not make it the default.
+type Successor struct {
+	*CA
+	crlChecked bool // false if the parent is outside OpenBao, is hidden from the token, or has no CRL
+}
+
+// Advice introduces [CA.MakeDefaultCommand] in a hint. It has no final punctuation.
+func (s *Successor) Advice() string {
+	if s.crlChecked {
+		return "the mount has a valid issuer under the same root. Make it the default"
+	}
+	return "the mount has an unexpired issuer under the same root, but omen cannot see whether its parent has revoked it. " +
+		"If it is not revoked, make it the default"
+}
+
+// Successor returns the successor of an expired issuer of mount. It looks for the parent's CRL in
+// pkiMounts. The result is nil unless exactly one issuer qualifies, and if a request fails.
+func (c *Client) Successor(expired *x509.Certificate, mount string, pkiMounts []string) *Successor {
+	var successors []*Successor
+	for _, ca := range c.CAs(mount) {
+		if !canReplace(ca, expired) {
+			continue
+		}
+		crls := c.parentCRLs(ca, pkiMounts)
+		if !c.isRevoked(ca, crls) {
+			successors = append(successors, &Successor{CA: ca, crlChecked: len(crls) > 0})
+		}
+	}
+	if c.Err() != nil || len(successors) != 1 {
 		return nil
 	}
 	return successors[0]
@@ -37,23 +56,29 @@ func canReplace(ca *CA, expired *x509.Certificate) bool {
 	return issuer.SignedBy(expired, path[1])
 }
 
-// isRevoked reports whether ca was revoked in its own mount or by its parent. Neither mount tells the other.
-func (c *Client) isRevoked(ca *CA, pkiMounts []string) bool {
-	if Get[struct{ Revoked bool }](c, ca.Path()).Revoked {
-		return true
-	}
-	hasSerial := func(entry x509.RevocationListEntry) bool {
-		return entry.SerialNumber.Cmp(ca.Certificate().SerialNumber) == 0
-	}
+// parentCRLs returns the CRLs of the issuers in pkiMounts whose key signed ca.
+func (c *Client) parentCRLs(ca *CA, pkiMounts []string) (crls []*x509.RevocationList) {
 	for _, mount := range pkiMounts {
 		for _, parent := range c.CAs(mount) {
 			if parent.KeyID == "" || !issuer.SignedBy(ca.Certificate(), parent.Certificate()) {
 				continue
 			}
-			if crl := c.CRL(parent); crl != nil && slices.ContainsFunc(crl.RevokedCertificateEntries, hasSerial) {
+			if crl := c.CRL(parent); crl != nil {
+				crls = append(crls, crl)
+			}
+		}
+	}
+	return crls
+}
+
+// isRevoked reports whether ca was revoked in its own mount or by its parent. Neither mount tells the other.
+func (c *Client) isRevoked(ca *CA, parentCRLs []*x509.RevocationList) bool {
+	for _, crl := range parentCRLs {
+		for _, entry := range crl.RevokedCertificateEntries {
+			if entry.SerialNumber.Cmp(ca.Certificate().SerialNumber) == 0 {
 				return true
 			}
 		}
 	}
-	return false
+	return Get[struct{ Revoked bool }](c, ca.Path()).Revoked
 }

@@ -102,8 +102,8 @@ func (i *initializer) checkExpiry(path string) {
 		return
 	}
 	hint := "make a valid issuer the mount's default, or " + i.separateMountHint(path)
-	if successor := i.Bao.Successor(chain[0], path, i.mounts.PathsOfType("pki")); successor != nil {
-		hint = "the mount has a valid issuer under the same root. Make it the default: " + successor.MakeDefaultCommand()
+	if successor := i.Bao.Child().Successor(chain[0], path, i.mounts.PathsOfType("pki")); successor != nil {
+		hint = successor.Advice() + ": " + successor.MakeDefaultCommand()
 	}
 	i.Bao.Failf(hint, "%s", message)
 }

@@ -34,7 +34,7 @@ func (s *Snapshot) Signer(mount string) *openbao.CA {
 func (r *reader) readIssuers() {
 	r.Issuers = map[string]Section[[]*openbao.CA]{}
 	r.IssuerSettings = map[string]Section[IssuerSettings]{}
-	r.Successors = map[string]*openbao.CA{}
+	r.Successors = map[string]Section[*openbao.Successor]{}
 	r.CRLs = map[string]Section[*x509.RevocationList]{}
 	var used []string
 	if r.Fleet.Value.Digest != "" {
@@ -59,7 +59,9 @@ func (r *reader) readIssuers() {
 			r.IssuerSettings[mount] = readSection(r.bao, func(bao *openbao.Client) IssuerSettings { return openbao.Get[IssuerSettings](bao, signer.Path()) })
 			r.readCRLs(signer.Chain)
 			if r.Time.After(signer.Certificate().NotAfter) {
-				r.Successors[mount] = r.bao.Successor(signer.Certificate(), mount, slices.Collect(maps.Keys(r.Issuers)))
+				r.Successors[mount] = readSection(r.bao, func(bao *openbao.Client) *openbao.Successor {
+					return bao.Successor(signer.Certificate(), mount, slices.Collect(maps.Keys(r.Issuers)))
+				})
 			}
 		}
 	}
