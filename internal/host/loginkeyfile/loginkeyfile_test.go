@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 )
 
 func TestEnsureReplacesOnlyDamagedKey(t *testing.T) {
@@ -34,5 +35,20 @@ func TestEnsureRefusesKeyThatOthersCanRead(t *testing.T) {
 	}
 	if loginkey.PublicOf(must.Get(Load(path))(t)) != first {
 		t.Error("the refusal has replaced the key")
+	}
+}
+
+func TestKeyThatAnotherUserOwnsIsNotPrivate(t *testing.T) {
+	testenv.Require(t, testenv.Root())
+	path := filepath.Join(t.TempDir(), "login.key")
+	must.Get(Ensure(path))(t)
+	must.OK(t, Check(path))
+
+	must.OK(t, os.Chown(path, 4711, 0))
+	if CheckPrivate(path) == nil {
+		t.Error("the key counts as private")
+	}
+	if key, err := Ensure(path); err == nil {
+		t.Errorf("Ensure has returned %s", key)
 	}
 }

@@ -70,6 +70,22 @@ func TestRestrictionHidesItsConsequences(t *testing.T) {
 	}
 }
 
+func TestRestrictionDoesNotHideUnrelatedAlarm(t *testing.T) {
+	f := newFixture(t)
+	f.requireAttestation(func(s *keylimestate.Fleet) {
+		s.Hosts[0].Violation = new(keylimestate.Violation)
+		s.Hosts[0].Requirement.Cause = keylimestate.UnattestedViolation
+		s.Hosts[0].Requirement.Restricted = true
+	})
+	f.raise("setup", "warning")
+	got := fmt.Sprint(describe(Assess(f.Snapshot, f.file)))
+	for _, want := range []string{"Restricted: ", "A local check on the host has been failing"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q, got %s", want, got)
+		}
+	}
+}
+
 func TestOperatorsRoleMayHaveOtherSettings(t *testing.T) {
 	f := newFixture(t)
 	f.cert.Name = "spiffe"
