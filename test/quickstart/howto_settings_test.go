@@ -5,7 +5,6 @@
 package quickstart
 
 import (
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -36,7 +35,7 @@ func TestFleetFileDescribesWholeHost(t *testing.T) {
 		{"errors", (*operatedFleet).checkSettingsErrors},
 		{"paused agent", (*operatedFleet).checkPausedAgent},
 		{"staff", (*operatedFleet).checkStaffCommands},
-		{"random edits", (*operatedFleet).checkRandomEdits},
+		{"wiped host with a secret", (*operatedFleet).checkWipedHostWithSecret},
 		{"last service", (*operatedFleet).checkLastServiceRemoved},
 	})
 }
@@ -50,6 +49,9 @@ func TestRandomEditsWithFailuresUnderSystemd(t *testing.T) {
 		}
 	}
 	seed := matrix.Seed()
+	if matrix.IsFull() {
+		seed *= randomedits.SlowSeedFactor
+	}
 	randomedits.Run(t, randomedits.Fleet{
 		Operator:   shell(f.bao),
 		Hosts:      []randomedits.Host{{Name: "web3", Shell: shell(f.web3)}, {Name: "web4", Shell: shell(f.web4)}},
@@ -126,30 +128,16 @@ func (f *operatedFleet) checkStaffCommands(*testing.T) {
 	f.bao.runAndMatch("0", "omen init --yes && ! bao policy read omen-on-call | grep quarantine", "omen-on-call was edited")
 }
 
-func (f *operatedFleet) checkRandomEdits(t *testing.T) {
+func (f *operatedFleet) checkWipedHostWithSecret(t *testing.T) {
 	f.bao.mustRun("bao secrets enable -path=kv kv-v2")
 	f.bao.waitForMessage("bao kv put kv/shared/app key=value", "created_time")
-	choices := [][]string{
-		{"", "alarm.command = ['/bin/true']", "alarm.command = ['/bin/echo', 'a b']"},
-		{"", "seal.policy = 'none'", "seal.pcrs = [0, 7]"},
-		{"", "nginx.key = 'file'", "nginx.ttl = '2h'", "nginx.service.action = 'restart'"},
-		{"", "tls-client = 'c.example.test'", "tls-client = {names = 'd.example.test', files.folder = '/etc/ssl/omen/moved'}"},
-		{"", "secrets = 'app'", "secrets = 'app'\nsecret.app.owner = 'www-data'"},
-		{"", "job = 'job.example.test'\n[profile.job]\nkey = 'file'", "job = 'job.example.test'\n[profile.job.files]\ncombined = 'job.pem'"},
-	}
-	random := rand.New(rand.NewPCG(1, 2))
-	for i := range 12 {
-		file := plainFleet
-		for _, alternatives := range choices {
-			file += alternatives[random.IntN(len(alternatives))] + "\n"
-		}
-		t.Log(file)
-		f.web3.mustRun("systemctl reset-failed") // operators do not restart units this often
-		f.converge(file)
-		if i%4 == 3 {
-			f.wantSameAfterWipe(t)
-		}
-	}
+	f.web3.mustRun("systemctl reset-failed") // operators do not restart units this often
+	f.converge(plainFleet + `seal.pcrs = [0, 7]
+tls-client = {names = "d.example.test", files.folder = "/etc/ssl/omen/moved"}
+secrets = "app"
+secret.app.owner = "www-data"
+`)
+	f.wantSameAfterWipe(t)
 }
 
 func (f *operatedFleet) checkLastServiceRemoved(*testing.T) {

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"time"
 )
 
 const offsetEnv = "OMEN_SAMPLE"
@@ -39,10 +40,12 @@ func Includes(index, stride int) bool {
 	return IsFull() || index%stride == offset()%stride
 }
 
-// Seed returns the offset as the seed of a random test, or 0 if every row is selected.
+// Seed returns the offset as the seed of a random test. If every row is selected, it returns the
+// date, such as 20270102, so that each nightly run differs.
 func Seed() uint64 {
 	if IsFull() {
-		return 0
+		year, month, day := time.Now().UTC().Date()
+		return uint64(year*10_000 + int(month)*100 + day)
 	}
 	return uint64(offset())
 }

@@ -49,10 +49,14 @@ func ShortSequence() []Step {
 		{"interrupted-apply", (*run).interruptApply},
 		{"withdrawals", (*run).withdrawFromWaitingHost},
 		{"hand-edit", (*run).editByHand},
+		{"wrong-certificate", (*run).presentWrongCertificate},
 		{"pruned-service", (*run).pruneService},
 		{"revoked-host", (*run).revokeHost},
 	}
 }
+
+// SlowSeedFactor divides the seeds whose sequence includes a step that waits for five minutes.
+const SlowSeedFactor = 3
 
 // LongSequence returns the steps for a fleet with systemd, in an order that depends on the seed.
 func LongSequence(seed uint64) []Step {
@@ -70,8 +74,7 @@ func LongSequence(seed uint64) []Step {
 		{"stopping-hook", (*run).stopInHook},
 		{"hanging-hook", (*run).hangInHook},
 	}...)
-	// This step waits for five minutes, so only every third seed takes it.
-	if seed%3 == 0 {
+	if seed%SlowSeedFactor == 0 {
 		steps = append(steps, Step{"overdue-hook", (*run).hangBeyondLimit})
 	}
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })

@@ -19,6 +19,7 @@ func commandRules() []rule[*command] {
 		{"in use", (*run).checkAppliedInUse},
 		{"a problem", (*run).checkFailureHasCause},
 		{"apply succeeded", (*run).checkApplySucceeded},
+		{"blocked", (*run).checkBlocked},
 		{"reload", (*run).checkNotRestarted},
 		{"revoked", (*run).checkRevoked},
 		{"revoked", (*run).checkOthersNotRevoked},

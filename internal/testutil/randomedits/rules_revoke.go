@@ -15,6 +15,27 @@ const exitUnfinished = 10
 
 func (c *command) revokes(h *host) bool { return c.has("--revoke") && c.has(h.Name) }
 
+// checkBlocked tries each host's own login after a quarantine or a removal. Only the named host may
+// have lost its login.
+func (r *run) checkBlocked(c *command) (messages []string) {
+	if !c.has("quarantine") && !c.has("remove") {
+		return nil
+	}
+	for _, h := range r.hosts {
+		isNamed := c.has(h.Name)
+		_, refusal := r.logIn(h)
+		switch {
+		case isNamed && refusal == "":
+			messages = append(messages, h.Name+" has logged in")
+		case isNamed && refusal != "host-disabled":
+			messages = append(messages, fmt.Sprintf("OpenBao refuses %s only by the rule %s", h.Name, refusal))
+		case !h.mayBeRefused && refusal != "":
+			messages = append(messages, fmt.Sprintf("OpenBao also refuses %s, by the rule %s", h.Name, refusal))
+		}
+	}
+	return messages
+}
+
 func (r *run) checkRevoked(c *command) (messages []string) {
 	index := slices.IndexFunc(r.hosts, c.revokes)
 	if index < 0 {

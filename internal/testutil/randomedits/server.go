@@ -16,6 +16,7 @@ type server struct {
 	name            string
 	sites           []site
 	hasOtherDefault bool // whether unknown names get otherCertificate
+	hasWrongFiles   bool // whether the sites get otherCertificate too
 	hasTypo         bool
 	isStopped       bool // whether the test has stopped it
 }
@@ -104,7 +105,11 @@ func (r *run) writeConfig(s *server) {
 		fmt.Fprintf(&blocks, siteConfig, portOf(s.name), "_", otherCertificate)
 	}
 	for _, site := range s.sites {
-		fmt.Fprintf(&blocks, siteConfig, portOf(s.name), site.name, pathOf(site.certificate))
+		path := pathOf(site.certificate)
+		if s.hasWrongFiles {
+			path = otherCertificate
+		}
+		fmt.Fprintf(&blocks, siteConfig, portOf(s.name), site.name, path)
 	}
 	text := fmt.Sprintf(serverConfig, s.name, &blocks)
 	if s.name != nginx {

@@ -10,7 +10,8 @@ func (r *run) revokeHost() {
 		r.converge(next)
 	}
 	h := pick(r, r.hosts...)
-	r.revoke(h)
+	readmit := r.revoke(h)
+	r.omen(readmit, "--yes", h.Name)
 	r.followHints()
 	r.converge(r.file, h.Name)
 }

@@ -11,6 +11,25 @@ func (r *run) stopServer() {
 	r.converge(r.nextFile())
 }
 
+// presentWrongCertificate breaks the sites of a running server without any of Omen's commands.
+func (r *run) presentWrongCertificate() {
+	h := r.hosts[0]
+	s := h.server(shop)
+	h.isFaulty = true
+	s.hasWrongFiles = true
+	r.reconfigure(s)
+	broken := r.observe()
+	if broken.sites[s.sites[0]].err == nil {
+		r.t.Fatal("the site still works, so this step would test nothing")
+	}
+	r.checkStatus(broken)
+
+	s.hasWrongFiles = false
+	r.reconfigure(s)
+	h.isFaulty = false
+	r.checkStatus(r.observe())
+}
+
 // replaceServer moves the blog's name and port to another server, in one edit.
 func (r *run) replaceServer() {
 	h, next := r.hosts[0], r.file
