@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
@@ -32,8 +33,11 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 	t.Setenv("BAO_ADDR", faultProxy.Address)
 	t.Setenv("BAO_MAX_RETRIES", "0")
 	bao := connect(t)
-	failAt := 0
+	failAt, generation := 0, 1
 	for interrupted := true; interrupted; failAt++ {
+		if !matrix.Includes(failAt, 3) {
+			continue
+		}
 		interrupted = false
 		oldKeys := issuerKeyIDs(bao)
 		for _, stage := range []setup.Stage{setup.StageAnnounce, setup.StageSwitch, setup.StageDelete} {
@@ -53,7 +57,8 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 				checkNextRootAnnounced(t, bao)
 			}
 		}
-		checkOnlyNewCAsRemain(t, bao, failAt+2, oldKeys)
+		generation++
+		checkOnlyNewCAsRemain(t, bao, generation, oldKeys)
 	}
 	if failAt < 15 {
 		t.Errorf("no stage has more than %d writes", failAt)

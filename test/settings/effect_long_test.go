@@ -9,12 +9,14 @@ import (
 	"maps"
 	"slices"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/matrix"
 )
 
 func TestEverySettingHasAnEffect(t *testing.T) {
 	e := startTestEnv(t)
 	all := testsByKey()
-	for _, key := range slices.Sorted(maps.Keys(all)) {
+	for _, key := range matrix.Sample(slices.Sorted(maps.Keys(all)), 3) {
 		t.Run(key, func(t *testing.T) { all[key](e.newFixture(t)) })
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/matrix"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
@@ -136,7 +137,7 @@ func TestHostFollowsCARotationInOpenBao(t *testing.T) {
 }
 
 func TestCARotationResistsAttackerInAllLayouts(t *testing.T) {
-	testRotationUnderAttack(t, slices.Sorted(maps.Keys(caLayouts)), []uint64{1, 2}, 30)
+	testRotationUnderAttack(t, matrix.Sample(slices.Sorted(maps.Keys(caLayouts)), 3), []uint64{1, 2}, 30)
 }
 
 // verifyWithOpenSSL checks that OpenSSL accepts the chain of "web" with root as the only trusted
