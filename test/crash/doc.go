@@ -14,7 +14,8 @@
 //
 // The tests need root, strace, python3, swtpm and OpenBao, which "make setup" installs. They never
 // touch the real host's files, because they run on a tmpfs in their own mount, network and PID
-// namespaces. By default they try a sample of the faults. The build tag long selects many more:
+// namespaces. By default they try a sample of the faults in one renewal, and a few chosen faults.
+// The build tag long adds the other scenarios, and many more faults:
 //
 //	sudo go test ./test/crash
 //	sudo go test -tags long -timeout 4h ./test/crash

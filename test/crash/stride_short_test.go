@@ -4,8 +4,7 @@
 
 package crash
 
-// Each test tries every nth fault, where n is its stride. These strides keep "make test" near
-// ten minutes.
+// Each test tries every nth fault, where n is its stride.
 const (
 	strideKill       = 29
 	strideError      = 181
@@ -13,6 +12,7 @@ const (
 	maxDiskImages    = 6 // disk images per scenario
 	strideRecovery   = 97
 	strideDoubleKill = 9001
-	strideTrust      = 37
-	strideUninstall  = 31
 )
+
+// "make test" runs one scenario, to which every kind of fault applies.
+var scenarios = []scenario{{name: "renewal", priorInstalls: 2}}
