@@ -21,7 +21,7 @@ unexport OMEN_BAO
 export GORACE ?= atexit_sleep_ms=10
 
 .DEFAULT_GOAL := help
-.PHONY: root test-unprivileged test-fresh
+.PHONY: root test-race test-unprivileged test-fresh
 .PHONY: help setup servers demo-servers corpus demo quick test test-long test-openssl-provider test-keylime-agent test-vm test-spire lint docs vulncheck fuzz bench bench-short bench-scale build release packages clean
 
 help: ## list these targets
@@ -58,9 +58,13 @@ demo: root demo-servers build ## install the demo's dependencies and run the dem
 quick: ## run the short tests, which need only Go
 	@$(GO) test -short ./...
 
-test: root servers build ## run the tests with the race detector (needs root; about ten minutes on two cores)
+test: root servers build ## run the tests (needs root; about ten minutes on two cores, after make demo)
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@test/run.sh
+
+test-race: root servers build ## run the race detector over the packages whose product code is concurrent (needs root; about ten minutes on two cores)
+	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
+	@test/run.sh race
 
 test-unprivileged: root servers ## run the short tests as the user nobody, with the tests' other programs hidden (needs root)
 	@test/unprivileged.sh
@@ -85,11 +89,9 @@ test-openssl-provider: servers ## test TPM-resident keys with Python's ssl modul
 
 test-keylime-agent: export KEYLIME_AGENT := $(KEYLIME_AGENT)
 test-keylime-agent: export KEYLIME_PUSH_AGENT := $(KEYLIME_PUSH_AGENT)
-test-keylime-agent: servers build packages ## test with Keylime's Rust agents (0.2.9 or newer); needs root and KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path]
+test-keylime-agent: root servers build packages ## test with Keylime's Rust agents (0.2.9 or newer); needs root and KEYLIME_AGENT=/path/keylime_agent [KEYLIME_PUSH_AGENT=/path]
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
-	@test/setup/released-modules.sh e329787
-	@test/setup/debian-root.sh debian-root debian-web >/dev/null
-	@test/keylime-agent.sh
+	@FULL=1 test/long.sh keylime-agent
 
 # The guests of test-vm, by their Debian release.
 GUESTS = 12 13
@@ -122,7 +124,7 @@ vulncheck: ## check all Go modules for known vulnerabilities; needs the online d
 fuzz: ## fuzz every parser of network input, each for FUZZTIME (default 20s)
 	@test/fuzz.sh $(FUZZTIME)
 
-bench: servers build packages ## run all benchmarks, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (needs root; up to two hours on two cores; fails on a missed target)
+bench: servers build packages ## run the benchmarks other than those of bench-scale, or ONLY=raft3,agent, and write bench/RESULTS.md and bench/results.json (needs root; about an hour on two cores; fails on a missed target)
 	@$(BUILD) -o bin/ ./test/cmd/fake-keylime-agent
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . $(if $(ONLY),-update -only '$(ONLY)')
@@ -132,8 +134,8 @@ bench-short: servers build packages ## run a shorter benchmark and only print th
 	@test/setup/debian-root.sh debian-web >/dev/null
 	@cd bench && $(GO) run . -short
 
-bench-scale: servers build ## benchmark one mount with 1,000, 10,000 and 100,000 hosts, and only print the results (needs root; 30 minutes)
-	@cd bench && $(GO) run . -only scale
+bench-scale: servers build ## run the benchmarks with 10,000 or more hosts, and update their figures in bench/RESULTS.md (needs root; about 90 minutes on two cores)
+	@cd bench && $(GO) run . -update -only reports,herd-10000,fleet-10000,scale
 
 clean: ## remove bin/, dist/out/ and the caches of this checkout
 	@rm -rf bin dist/out .cache

@@ -17,7 +17,7 @@ import (
 // TestSelectGroups checks that groups are selected by name, in the order given.
 func TestSelectGroups(t *testing.T) {
 	for only, want := range map[string]string{
-		"":                  strings.TrimSuffix(groupNames(), ", scale"),
+		"":                  strings.TrimSuffix(groupNames(), ", reports, herd-10000, fleet-10000, scale"),
 		"scale":             "scale",
 		"herd":              "herd",
 		"herd,verification": "herd, verification",
@@ -65,6 +65,21 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	}
 	if !slices.Equal(b.notes, []string{"herd: kept"}) {
 		t.Errorf("notes = %q, want only those of the group that is not measured again", b.notes)
+	}
+}
+
+func TestDefaultRunKeepsFiguresAndMachineOfScaleRun(t *testing.T) {
+	tools := testnet.Tools{Module: t.TempDir()}
+	must.OK(t, os.Mkdir(filepath.Join(tools.Module, "bench"), 0o755))
+	earlier := &bench{tools: tools, metrics: map[string]float64{"fleet_10000_plan_seconds": 114}, scaleMachine: "another machine\n"}
+	must.OK(t, earlier.writeResults(""))
+
+	b := &bench{tools: tools, metrics: map[string]float64{}}
+	must.OK(t, b.loadPreviousResults(must.Get(selectGroups(""))(t)))
+	for _, want := range []string{"| `fleet_10000_plan_seconds` | 114 |", "or more hosts: another machine"} {
+		if markdown := b.renderMarkdown(); !strings.Contains(markdown, want) {
+			t.Errorf("want %q in:\n%s", want, markdown)
+		}
 	}
 }
 

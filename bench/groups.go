@@ -23,11 +23,17 @@ import (
 type group struct {
 	name    string
 	measure func(context.Context, *bench) (map[string]float64, error)
-	optIn   bool // run only if the -only flag names the group
+	optIn   bool // run only if the -only flag names the group, as "make bench-scale" does
 
 	// fullOnly excludes the group from short runs, which are too brief for meaningful results.
 	fullOnly bool
 }
+
+// The numbers of hosts in "make bench" and "make bench-scale".
+const (
+	defaultFleetSize = 1000
+	largeFleetSize   = 10_000
+)
 
 // groups lists the benchmark groups in execution order. The groups that are most sensitive to other
 // load on the machine run first.
@@ -42,14 +48,11 @@ var groups = []group{
 	{name: "raft3", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasureRaftCluster(ctx, b.loginOptions())
 	}},
-	{name: "reports", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return logins.MeasureWithReports(ctx, b.loginOptions(), b.fullOrShort(10_000, 1000))
-	}},
 	{name: "plan", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasurePlan(ctx, b.loginOptions(), b.fullOrShort(1000, 100))
 	}},
 	{name: "herd", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
-		return herd.Measure(ctx, b.herdOptions())
+		return herd.Measure(ctx, b.herdOptions(defaultFleetSize))
 	}},
 	{name: "steady", measure: measureSteadyState},
 	{name: "agent", measure: measureAgentGroup},
@@ -64,7 +67,18 @@ var groups = []group{
 	}},
 	{name: "firsthour", measure: measureFirstHour},
 	{name: "cost", fullOnly: true, measure: measureCost},
-	{name: "fleet", measure: measureLifecycle},
+	{name: "fleet", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return measureLifecycle(ctx, b, b.fullOrShort(defaultFleetSize, 100))
+	}},
+	{name: "reports", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return logins.MeasureWithReports(ctx, b.loginOptions(), b.fullOrShort(largeFleetSize, 1000))
+	}},
+	{name: "herd-10000", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return herd.Measure(ctx, b.herdOptions(largeFleetSize))
+	}},
+	{name: "fleet-10000", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return measureLifecycle(ctx, b, largeFleetSize)
+	}},
 	{name: "scale", optIn: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasureScale(ctx, b.loginOptions(), logins.FleetSizes[:b.fullOrShort(len(logins.FleetSizes), 1)])
 	}},
@@ -89,6 +103,8 @@ type bench struct {
 	currentGroup string
 	notes        []string // raw observations for results.json, each prefixed with its group
 	reusedGroups []string // groups whose metrics are from an earlier run
+	machine      string   // date and machine of the last run of a default group
+	scaleMachine string   // the same for the groups of "make bench-scale"
 }
 
 func newBench(short bool, dataDir string) (*bench, error) {
@@ -113,6 +129,7 @@ func (b *bench) run(ctx context.Context, selected []group) error {
 	if err := b.buildNullPlugin(ctx); err != nil {
 		return err
 	}
+	machine := describeMachine(ctx, b.dataDir)
 	var failures []error // later groups still run, so that one long run shows every failure
 	for _, g := range selected {
 		b.currentGroup = g.name
@@ -124,6 +141,11 @@ func (b *bench) run(ctx context.Context, selected []group) error {
 			continue
 		}
 		maps.Copy(b.metrics, metrics)
+		if g.optIn {
+			b.scaleMachine = machine
+		} else {
+			b.machine = machine
+		}
 		fmt.Fprintf(os.Stderr, "bench: %s took %s: %v\n", g.name, time.Since(start).Round(time.Second), metrics)
 	}
 	return errors.Join(failures...)
@@ -166,9 +188,9 @@ func (b *bench) loginOptions() logins.Options {
 	}
 }
 
-func (b *bench) herdOptions() herd.Options {
+func (b *bench) herdOptions(hosts int) herd.Options {
 	return herd.Options{
 		Plugin: b.tpmPluginPath(), Version: b.version, DataDir: b.dataDir,
-		Hosts: b.fullOrShort(10_000, 1000), SmallHosts: b.fullOrShort(1000, 100), Logf: b.notef,
+		Hosts: hosts, SmallHosts: hosts / 10, Logf: b.notef,
 	}
 }

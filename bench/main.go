@@ -71,18 +71,19 @@ func runBenchmarks() error {
 	if *short && *only == "" {
 		selected = slices.DeleteFunc(selected, func(g group) bool { return g.fullOnly })
 	}
-	if *update {
+	writesFiles := !*short && (*only == "" || *update)
+	if writesFiles {
 		if err := b.loadPreviousResults(selected); err != nil {
 			return err
 		}
 	}
 	runErr := b.run(ctx, selected)
-	markdown := b.renderMarkdown(ctx)
+	markdown := b.renderMarkdown()
 	fmt.Print(markdown)
 	if runErr != nil {
 		return runErr
 	}
-	if !*short && (*only == "" || *update) {
+	if writesFiles {
 		if err := b.writeResults(markdown); err != nil {
 			return err
 		}

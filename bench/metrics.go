@@ -77,23 +77,26 @@ func herdMetrics(hosts int) []namedMetric {
 		{prefix + "p99_seconds", noTarget("seconds until 99 % have their certificates")},
 		{prefix + "backed_off", noTarget("hosts that had to wait for another attempt")},
 		{fmt.Sprintf("herd_cost_growth_%d_to_%d", hosts/10, hosts), noTarget("seconds per host ÷ the same for a tenth of the hosts")},
+		{prefix + "deferrals", noTarget("challenge requests that were deferred, in this herd and in the herd a tenth as large")},
+		{prefix + "plugin_rss_mib", noTarget("peak resident MiB of the plugin on any node")},
 	}
 }
 
-// lifecycleMetrics returns the metrics of the "fleet" group.
-func lifecycleMetrics() []namedMetric {
+// lifecycleMetrics returns the metrics for a whole fleet of the given size.
+func lifecycleMetrics(hosts int) []namedMetric {
+	prefix := fmt.Sprintf("fleet_%d_", hosts)
 	const maxGrowth = 1.3
 	metrics := []namedMetric{
-		{"fleet_size", noTarget("hosts")},
-		{"fleet_server_mib", noTarget("most private MiB of OpenBao and the plugin after any step")},
-		{"fleet_server_memory_growth", atMost(maxGrowth, "growth of that memory")},
+		{prefix + "size", noTarget("hosts")},
+		{prefix + "server_mib", noTarget("most private MiB of OpenBao and the plugin after any step")},
+		{prefix + "server_memory_growth", atMost(maxGrowth, "growth of that memory")},
 	}
 	for _, step := range steady.LifecycleSteps {
 		metrics = append(metrics,
-			namedMetric{"fleet_" + step + "_seconds", noTarget("seconds of " + step)},
-			namedMetric{"fleet_" + step + "_time_growth", atMost(maxGrowth, "growth of that time")},
-			namedMetric{"fleet_" + step + "_mib", noTarget("peak resident MiB of `omen`")},
-			namedMetric{"fleet_" + step + "_memory_growth", atMost(maxGrowth, "growth of that memory")},
+			namedMetric{prefix + step + "_seconds", noTarget("seconds of " + step)},
+			namedMetric{prefix + step + "_time_growth", atMost(maxGrowth, "growth of that time")},
+			namedMetric{prefix + step + "_mib", noTarget("peak resident MiB of `omen`")},
+			namedMetric{prefix + step + "_memory_growth", atMost(maxGrowth, "growth of that memory")},
 		)
 	}
 	return metrics
@@ -133,7 +136,7 @@ var defaultSections = []section{
 	},
 	{
 		"Reports and plans",
-		"One node. Logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
+		"One node. In `make bench-scale`, logins are measured as above, while one report of each of 10,000 hosts arrives, evenly over the slices of both plugins. " +
 			"The reports saturate two cores, and only the TPM plugin's process handles them. A single caller's ratio then varies from 0.79 to 0.98 between runs, so its target is lower. " +
 			"The plan is of 1,000 hosts that have reported one certificate each, in turn with a reading of each host's record and PKI role; both make 16 requests at a time. omen status checks the same hosts, with the fleet file.",
 		[]namedMetric{
@@ -168,10 +171,7 @@ var defaultSections = []section{
 			"The seconds do not carry over to another machine. They depend on the speed and number of its cores, which the three nodes and all hosts share here, " +
 			"on the disk's sync time, because each boot, certificate and report is a raft write, and on the key type of the listener's certificate (P-256 here). " +
 			"A real TPM adds its own time to each host, but not to the queue.",
-		slices.Concat(herdMetrics(1000), herdMetrics(10_000), []namedMetric{
-			{"herd_deferrals", noTarget("challenge requests that were deferred, in both herds")},
-			{"plugin_rss_mib", noTarget("peak resident MiB of the plugin on any node")},
-		}),
+		slices.Concat(herdMetrics(defaultFleetSize), herdMetrics(largeFleetSize)),
 	},
 	{
 		"A running fleet",
@@ -213,7 +213,7 @@ var defaultSections = []section{
 			"Each service has seven stored certificates, six of them expired. The default tidy settings keep about that many, whether the fleet is five days or a month old. " +
 			"The rotation is the three runs of `omen ca replace`. Every host checks in after the first, and renews after the second. Its old certificates are then revoked, to save waiting a day. " +
 			"Growth is the cost per host ÷ the same in a fleet a tenth as large. The two fleets have a server each, and take each step in turn. The commands that only read run three times, and their seconds are the mean. `omen hosts` runs with `--expires`.",
-		lifecycleMetrics(),
+		slices.Concat(lifecycleMetrics(100), lifecycleMetrics(defaultFleetSize), lifecycleMetrics(largeFleetSize)),
 	},
 	{
 		"Single hosts and the audit log",

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -15,7 +14,7 @@ import (
 
 // writeResults writes bench/results.json and bench/RESULTS.md.
 func (b *bench) writeResults(markdown string) error {
-	results := map[string]any{"notes": b.notes}
+	results := map[string]any{"notes": b.notes, "machine": b.machine, "scale_machine": b.scaleMachine}
 	for name, value := range b.metrics {
 		results[name] = value
 	}
@@ -42,15 +41,22 @@ func (b *bench) loadPreviousResults(measuredGroups []group) error {
 			b.reusedGroups = append(b.reusedGroups, g.name)
 		}
 	}
+	if !slices.ContainsFunc(measuredGroups, func(g group) bool { return !g.optIn }) {
+		b.reusedGroups = nil // the first lines of RESULTS.md already name both runs
+	}
 	var results map[string]any
 	if err := json.Unmarshal(data, &results); err != nil {
 		return err
 	}
-	for name, result := range results {
-		if value, ok := result.(float64); ok {
-			b.metrics[name] = value
+	for _, s := range sections {
+		for _, m := range s.metrics {
+			if value, ok := results[m.name].(float64); ok {
+				b.metrics[m.name] = value
+			}
 		}
 	}
+	b.machine, _ = results["machine"].(string)
+	b.scaleMachine, _ = results["scale_machine"].(string)
 	var previous struct{ Notes []string }
 	if err := json.Unmarshal(data, &previous); err != nil {
 		return err
@@ -82,11 +88,11 @@ func (b *bench) checkTargets() error {
 
 // sizingRows lists the rows of the first table. Each format takes the value of the metric.
 var sizingRows = []struct{ question, metric, format string }{
-	{"Hosts that were run, with two services each", "fleet_size", "%s"},
-	{"Memory of OpenBao and the plugin for those hosts", "fleet_server_mib", "%s MiB"},
-	{"First `omen apply`, without SSH", "fleet_apply_seconds", "%s s"},
-	{"`omen plan`", "fleet_plan_seconds", "%s s"},
-	{"`omen status`", "fleet_status_seconds", "%s s"},
+	{"Hosts that were run, with two services each", "fleet_10000_size", "%s"},
+	{"Memory of OpenBao and the plugin for those hosts", "fleet_10000_server_mib", "%s MiB"},
+	{"First `omen apply`, without SSH", "fleet_10000_apply_seconds", "%s s"},
+	{"`omen plan`", "fleet_10000_plan_seconds", "%s s"},
+	{"`omen status`", "fleet_10000_status_seconds", "%s s"},
 	{"10,000 hosts replace an expired certificate at once", "herd_10000_seconds", "%s s"},
 	{"Server CPU time for one check-in, about every 42 minutes", "check_in_ms", "%s ms"},
 	{"The same with a secret, about every 9 minutes", "check_in_ms_secrets", "%s ms"},
@@ -103,11 +109,16 @@ func (b *bench) writeSizingTable(out *strings.Builder) {
 }
 
 // renderMarkdown returns the results in the format of RESULTS.md.
-func (b *bench) renderMarkdown(ctx context.Context) string {
+func (b *bench) renderMarkdown() string {
 	var out strings.Builder
 	out.WriteString("# Measurements\n\n")
-	out.WriteString(describeMachine(ctx, b.dataDir))
-	out.WriteString("\nRepeat with `make bench`, or a part of it in minutes with `make bench-short`. " +
+	if b.machine != "" {
+		out.WriteString("- `make bench`: " + b.machine)
+	}
+	if b.scaleMachine != "" {
+		out.WriteString("- `make bench-scale`, for the runs with 10,000 or more hosts: " + b.scaleMachine)
+	}
+	out.WriteString("\n`make bench-short` repeats a part of the measurements in minutes. " +
 		"Unless a section says otherwise, a ratio is the median of pairs taken in turn in one run. Times and sizes will differ on another machine. [results.json](results.json) has the raw observations.\n")
 	if b.short {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")

@@ -30,9 +30,9 @@ func measureSteadyState(ctx context.Context, b *bench) (map[string]float64, erro
 	})
 }
 
-func measureLifecycle(ctx context.Context, b *bench) (map[string]float64, error) {
+func measureLifecycle(ctx context.Context, b *bench, hosts int) (map[string]float64, error) {
 	return steady.MeasureLifecycle(ctx, steady.Options{
 		Plugin: b.tpmPluginPath(), Omen: filepath.Join(b.tools.Bin, "omen"), Version: b.version, DataDir: b.dataDir, Logf: b.notef,
-		Hosts: b.fullOrShort(10_000, 100),
+		Hosts: hosts,
 	})
 }

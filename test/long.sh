@@ -6,6 +6,9 @@
 # Runs the tests that make test leaves out: those in files with the build tag long, and all tests of
 # the packages that test/whole.txt lists. The parts share one queue of jobs, and most jobs are one
 # top-level test. test/README.md explains FULL, SAMPLE and JOBS, and the files that a run leaves.
+#
+# The part keylime-agent runs by itself, because it has its own build tag and changes the Keylime
+# agent of every test.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export GOFLAGS="${GOFLAGS-} -trimpath" GOGC=400 # as in test/run.sh
@@ -17,6 +20,10 @@ die() {
 
 # part_of FILE prints the part that runs a test file.
 part_of() {
+	if [[ $tag == keylimeagent ]]; then
+		echo keylime-agent
+		return
+	fi
 	case ${1#./} in
 	test/vm/* | test/lsm/*) echo guests ;;
 	test/crash/*) echo crashes ;;
@@ -41,6 +48,18 @@ build_releases() {
 	test/setup/released-packages.sh 7df3ca72 # Preview 3
 }
 
+# find_rust_agents exports the absolute paths of Keylime's Rust agents. By default, the push agent is
+# in the same directory as the pull agent.
+find_rust_agents() {
+	local name
+	: "${KEYLIME_PUSH_AGENT:=$(dirname "${KEYLIME_AGENT-}")/keylime_push_model_agent}"
+	for name in KEYLIME_AGENT KEYLIME_PUSH_AGENT; do
+		[[ -f ${!name-} && -x ${!name-} ]] ||
+			die "$name=${!name-} is not an executable file; run: make test-keylime-agent KEYLIME_AGENT=/path/keylime_agent KEYLIME_PUSH_AGENT=/path/keylime_push_model_agent"
+		export "$name=$(realpath "${!name}")"
+	done
+}
+
 # prepare PART builds what the part's tests cannot download from their private networks.
 prepare() {
 	case $1 in
@@ -52,6 +71,11 @@ prepare() {
 	keylime)
 		test/setup/released-modules.sh e329787 # v0.2a
 		test/setup/debian-root.sh debian-web
+		;;
+	keylime-agent)
+		find_rust_agents
+		test/setup/released-modules.sh e329787 # v0.2a
+		test/setup/debian-root.sh debian-{root,web}
 		;;
 	manual | install)
 		build_releases
@@ -79,6 +103,23 @@ long_files() {
 	comm -13 <(test_files) <(test_files -tags long)
 	test_files -tags long | grep -Ff <(sed -n 's|^[^#].*|./&/|p' test/whole.txt)
 	test_files -tags long | grep '^./test/crash/' # the build tag selects more faults
+}
+
+rust_agent_files() {
+	grep -rlx --include='*_test.go' '//go:build keylimeagent' ./test
+	test_files -tags keylimeagent | grep '^./test/keylime/' # these tests otherwise use the Python agent
+}
+
+# choose_files PART... sets the build tag, and lists the files whose tests the parts share out.
+choose_files() {
+	if [[ " $* " == *" keylime-agent "* ]]; then
+		(($# == 1)) || die "the part keylime-agent cannot run together with other parts"
+		tag=keylimeagent
+		rust_agent_files | sort -u >"$work/files"
+	else
+		tag=long
+		long_files | sort -u >"$work/files"
+	fi
 }
 
 # shares_fixture PACKAGE succeeds if the package's tests run as one job, because they share a server,
@@ -121,7 +162,7 @@ longest_first() {
 }
 
 build_test_binary() {
-	local build=(go test -c -vet=off -tags long "-ldflags=-s -w" -o "$work/$1/")
+	local build=(go test -c -vet=off -tags "$tag" "-ldflags=-s -w" -o "$work/$1/")
 	if runs_product "$1"; then
 		"${build[@]}" -race "./$1"
 	else
@@ -176,7 +217,7 @@ main() {
 	trap 'rm -rf "$work"' EXIT
 	touch "$work/durations.tsv"
 
-	long_files | sort -u >"$work/files"
+	choose_files "$@"
 	for part; do
 		prepare "$part" >/dev/null
 		list_jobs "$part" >>"$work/jobs"

@@ -43,6 +43,7 @@ jobs:
     steps:
       - *checkout
       - run: make test
+      - run: make test-race
 
   long:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

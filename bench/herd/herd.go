@@ -61,8 +61,8 @@ func (f *fleet) measureHerds(ctx context.Context, o Options) (map[string]float64
 		return nil, err
 	}
 	metrics := compareHerds(small, full)
-	metrics["plugin_rss_mib"] = peakRSS
-	metrics["herd_deferrals"], err = f.deferrals(ctx)
+	metrics[full.metricPrefix()+"plugin_rss_mib"] = peakRSS
+	metrics[full.metricPrefix()+"deferrals"], err = f.deferrals(ctx)
 	return metrics, err
 }
 
@@ -83,8 +83,10 @@ func (f *fleet) rebootAndRenew(ctx context.Context, hosts int, logf func(string,
 	return result, err
 }
 
+func (r *herdResult) metricPrefix() string { return fmt.Sprintf("herd_%d_", len(r.latencies)) }
+
 func compareHerds(small, full *herdResult) map[string]float64 {
-	prefix := fmt.Sprintf("herd_%d_", len(full.latencies))
+	prefix := full.metricPrefix()
 	growthName := fmt.Sprintf("herd_cost_growth_%d_to_%d", len(small.latencies), len(full.latencies))
 	return map[string]float64{
 		prefix + "seconds":     full.elapsed.Seconds(),

@@ -43,7 +43,7 @@ type lifecycle struct {
 }
 
 // MeasureLifecycle runs the omen binary on a fleet of o.Hosts hosts, and on a tenth as many. It
-// returns the metrics whose names begin with fleet_.
+// returns the metrics whose names begin with fleet_ and the number of hosts.
 func MeasureLifecycle(ctx context.Context, o Options) (_ map[string]float64, err error) {
 	small, err := startLifecycle(ctx, o, o.Hosts/sizeFactor)
 	if err != nil {
@@ -102,16 +102,17 @@ func timeOmen(step string, wantCode int, args ...string) action {
 }
 
 func compareLifecycles(small, large *lifecycle) map[string]float64 {
+	prefix := fmt.Sprintf("fleet_%d_", len(large.hosts))
 	metrics := map[string]float64{
-		"fleet_size":                 float64(len(large.hosts)),
-		"fleet_server_mib":           large.serverMiB,
-		"fleet_server_memory_growth": large.serverMiB / small.serverMiB / sizeFactor,
+		prefix + "size":                 float64(len(large.hosts)),
+		prefix + "server_mib":           large.serverMiB,
+		prefix + "server_memory_growth": large.serverMiB / small.serverMiB / sizeFactor,
 	}
 	for step, used := range large.usages {
-		metrics["fleet_"+step+"_seconds"] = used.seconds / float64(repetitions(step))
-		metrics["fleet_"+step+"_mib"] = used.mib
-		metrics["fleet_"+step+"_time_growth"] = used.seconds / small.usages[step].seconds / sizeFactor
-		metrics["fleet_"+step+"_memory_growth"] = used.mib / small.usages[step].mib / sizeFactor
+		metrics[prefix+step+"_seconds"] = used.seconds / float64(repetitions(step))
+		metrics[prefix+step+"_mib"] = used.mib
+		metrics[prefix+step+"_time_growth"] = used.seconds / small.usages[step].seconds / sizeFactor
+		metrics[prefix+step+"_memory_growth"] = used.mib / small.usages[step].mib / sizeFactor
 	}
 	return metrics
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Builds the pinned linter, and compiles the dependencies as make lint and make test use them.
+# Builds the pinned linter, and compiles the dependencies as the linter and the tests use them.
 # Go's build cache keeps the results, so a second run takes a few seconds.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
