@@ -23,11 +23,11 @@ func (s Selection) Unmeasured(values [][]byte) (reason, hint string) {
 	return "", ""
 }
 
-// ActivateBankHint returns instructions for activating a PCR bank. Many machines ship with only the
+// ActivateBankHint returns the hint for a PCR bank that is not active. Many machines ship with only the
 // SHA-1 bank active.
 func ActivateBankHint(bank string) string {
-	return fmt.Sprintf("activate %[1]s in the firmware setup (on Dell: TPM 2.0 algorithm selection), or run "+
-		`"tpm2_pcrallocate %[1]s:all+sha1:none" and reboot`, bank)
+	return fmt.Sprintf("the %s bank must be active, which is a setting of the firmware (on Dell: TPM 2.0 algorithm selection). "+
+		"A disk key that is sealed to another bank stops working if that bank is turned off", bank)
 }
 
 // firmwarePCRsAreReset reports whether all firmware PCRs (0 to 7) in values still have their reset

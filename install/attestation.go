@@ -12,7 +12,6 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/util/errhint"
 )
 
 // CheckAttestation returns an error if one of the operator's Keylime settings conflicts with
@@ -104,12 +103,8 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 	case id.UUID != keylime.StockUUID:
 		plan.findings = append(plan.findings, id.Findings()...)
 	case id.Fixed:
-		plan.findings = append(plan.findings, stockUUIDFinding())
-	case id.Kept:
+	case id.Kept, mayHaveRegistered(ctx, hs, svc, id):
 		plan.settings = append(plan.settings, keylime.KeepStockUUID())
-	case mayHaveRegistered(ctx, hs, svc, id):
-		plan.settings = append(plan.settings, keylime.KeepStockUUID())
-		plan.findings = append(plan.findings, stockUUIDFinding())
 	default:
 		plan.derivesUUID = true
 	}
@@ -138,9 +133,4 @@ func mayBeListening(ctx context.Context, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	return !errors.Is(probe.CheckListening(ctx, address), syscall.ECONNREFUSED)
-}
-
-func stockUUIDFinding() keylime.Finding {
-	const hint = `if another host has registered with that UUID, set uuid = "hash_ek" in the Keylime agent's configuration, and run "omen-agent renew"`
-	return keylime.Finding{Key: "uuid", Err: errhint.Errorf(hint, "the Keylime agent keeps the default UUID %s, because it may already have registered with it", keylime.StockUUID)}
 }

@@ -15,7 +15,6 @@ import (
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Damaged state must not block a renewal. Callers that hold the lock move it aside and continue as
@@ -172,6 +171,6 @@ func checkLostOriginal(hs *hostState) error {
 		return nil
 	}
 	lost := hs.store.Dir.Path() + "/" + generation.NameOf(hs.original.Generation())
-	return errhint.Errorf("restore it from a backup. To uninstall without those files, first run: "+termsafe.Command("mkdir", lost),
+	return errhint.Errorf(`restore it from a backup. Without a backup, see "Uninstall omen-agent from a host" in the manual`,
 		"cannot restore the original files of %s, because their stored copy %s is missing", hs.config.Set.Folder, lost)
 }

@@ -116,6 +116,9 @@ func mayLackKeyAccess(hs *hostState) bool {
 		return true
 	}
 	before := m.service.initialState
+	if m.service.wasLeftStopped {
+		return false // it has not tried to read the key
+	}
 	return !before.portTaken && !before.servedInstalled
 }
 

@@ -210,13 +210,13 @@ func TestErrorsIncludeHint(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, os.Remove(h.path("etc/keylime/registrar.conf")))
 	err := h.renew(h.allItems()...)
-	if !errors.Is(err, keylime.ErrNoMainFile) || !strings.Contains(errhint.Of(err), "keylime_upgrade_config") {
+	if !errors.Is(err, keylime.ErrNoMainFile) || !strings.Contains(errhint.Of(err), "Keylime needs registrar.conf") {
 		t.Errorf("%v; hint: %s", err, errhint.Of(err))
 	}
 	items := newTestHost(t).allItems()
 	items[0].Service.User = "nobody-here"
 	err = newTestHost(t).renew(items...)
-	if !errors.Is(err, ErrMissingUser) || !strings.Contains(errhint.Of(err), "useradd") {
+	if !errors.Is(err, ErrMissingUser) || !strings.Contains(errhint.Of(err), "check the name in agent.toml") {
 		t.Errorf("%v; hint: %s", err, errhint.Of(err))
 	}
 }

@@ -217,7 +217,7 @@ func (cfg installerConfig) addDiskHint(err error) error {
 	case errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0:
 		return &errhint.Error{Err: err, Hint: "run the command as root"}
 	case errors.Is(err, syscall.EPERM) && protected != "":
-		return &errhint.Error{Err: err, Hint: "remove the immutable attribute: " + termsafe.Command("chattr", "-i", protected)}
+		return &errhint.Error{Err: err, Hint: protected + " has the immutable attribute, so omen-agent cannot change it"}
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
 		return &errhint.Error{Err: err, Hint: "free some space under " + location}
 	case errors.Is(err, syscall.EROFS):

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const webKeyPath = "etc/web/omen/web.key"
@@ -121,15 +122,18 @@ func TestKeyOwnerDefaultsToServiceUser(t *testing.T) {
 	}
 }
 
-// If the service is not running, its user is unknown and root owns the key. The result must then
-// have a hint about the "owner" setting.
-func TestGuessedKeyOwnerAddsHint(t *testing.T) {
-	h := newTestHost(t)
-	item := h.webItem()
-	item.Service = Service{Action: ActReload, Reload: []string{"/bin/false"}, Probe: "127.0.0.1:1"}
-	deliveries, err := Deliver(t.Context(), []Order{{Installer: h.installer, Items: []Item{item}}}, func(Stage) {})
-	must.OK(t, err)
-	if message := fmt.Sprint(deliveries[0].Err, deliveries[0].Doubts); !strings.Contains(message, `owner = "USER"`) {
-		t.Errorf("the owner hint is missing: %s", message)
+// If the service's user is unknown, root owns the key. That can explain a failure, but not a service
+// that was never started.
+func TestGuessedKeyOwnerAddsHintOnlyAfterFailure(t *testing.T) {
+	for probe, wantHint := range map[string]bool{"": true, "127.0.0.1:1": false} {
+		h := newTestHost(t)
+		item := h.webItem()
+		item.Service = Service{Action: ActReload, Reload: []string{"/bin/sh", "-c", "echo permission denied; exit 1"}, Probe: probe}
+		deliveries, err := Deliver(t.Context(), []Order{{Installer: h.installer, Items: []Item{item}}}, func(Stage) {})
+		must.OK(t, err)
+		message := fmt.Sprint(deliveries[0].Err, errhint.Of(deliveries[0].Err), deliveries[0].Doubts)
+		if strings.Contains(message, `owner = "USER"`) != wantHint {
+			t.Errorf("probe %q: %s", probe, message)
+		}
 	}
 }

@@ -85,7 +85,7 @@ func TestImmutableFileFailsInstallEarly(t *testing.T) {
 		nstest.Run(t, "chattr", "+i", h.path(name))
 		err := h.renew(h.webItem())
 		nstest.Run(t, "chattr", "-i", h.path(name))
-		if err == nil || errhint.Of(err) != "remove the immutable attribute: chattr -i "+h.path(name) {
+		if err == nil || !strings.HasPrefix(errhint.Of(err), h.path(name)+" has the immutable attribute") {
 			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
 		if now := h.snapshot("etc/web"); len(now) != len(before) || now["web.key"] != before["web.key"] {
@@ -107,7 +107,7 @@ func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 		nstest.Run(t, "chattr", "+i", h.path(name))
 		err := h.renew(next...)
 		nstest.Run(t, "chattr", "-i", h.path(name))
-		if err == nil || !strings.HasSuffix(errhint.Of(err), ": chattr -i "+h.path(name)) {
+		if err == nil || !strings.HasPrefix(errhint.Of(err), h.path(name)+" has the immutable attribute") {
 			t.Errorf("%s: %v, hint %q", name, err, errhint.Of(err))
 		}
 		if diff := cmp.Diff(before, h.snapshot("etc")); diff != "" {

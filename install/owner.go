@@ -19,7 +19,6 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // keyOwner describes the owner and mode that a key file gets.
@@ -210,5 +209,9 @@ func addUserHint(err error) error {
 	if !ok {
 		return err
 	}
-	return errhint.Errorf(`create the user with "`+termsafe.Command("useradd", "--system", unknownErr.Name)+`", or name another user in agent.toml`, "%w: %w", ErrMissingUser, err)
+	hint := "check the name in agent.toml, that the service's package is installed, and that any directory service responds"
+	if unknownErr.Name == "keylime" {
+		hint = `that user must exist, be in the group tss, and own /var/lib/keylime. See "Install Keylime from source" in the manual`
+	}
+	return errhint.Errorf(hint, "%w: %w", ErrMissingUser, err)
 }

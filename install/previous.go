@@ -30,7 +30,7 @@ func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err 
 	case !hs.current.exists():
 		return snap, fmt.Errorf("%w: %w", ErrNoUsablePrevious, ErrNotInstalled)
 	case number == record.None:
-		return snap, errhint.Errorf(`to restore the files that this host had before omen-agent, run "omen-agent uninstall"`, "%w: nothing was installed before generation %d", ErrNoUsablePrevious, hs.current.number)
+		return snap, fmt.Errorf("%w: nothing was installed before generation %d", ErrNoUsablePrevious, hs.current.number)
 	case hs.needsAdoption:
 		return snap, errhint.Errorf(`run "omen-agent renew" to manage the directory again`, "%w: %s has been replaced by a regular directory", ErrNoUsablePrevious, hs.config.Set.Folder)
 	}

@@ -74,6 +74,7 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	}
 	switch {
 	case hs.staysStopped(svc) || stoppedSinceObserved(ctx, svc):
+		svc.wasLeftStopped = true
 		return false, unverifiedNotRunning(hs, svc), nil
 	case c.restartBlocked[svc] != nil:
 		return false, unverifiedRestartBlocked(svc, c.restartBlocked[svc]), nil
@@ -102,6 +103,7 @@ func restartService(ctx context.Context, hs *hostState, c *change, svc *managedS
 	}
 	switch {
 	case errors.Is(err, service.ErrCanceled) && stoppedSinceObserved(ctx, svc):
+		svc.wasLeftStopped = true
 		return false, unverifiedNotRunning(hs, svc), nil
 	case err != nil && wasStopped:
 		return true, unverifiedStartFailed(ctx, hs, svc, err), nil

@@ -31,6 +31,8 @@ type managedService struct {
 	usesCredentials bool               // whether systemd passes the files with LoadCredential=
 	runAs           string             // user from Keylime's run_as setting, if any
 	initialState    serviceObservation
+
+	wasLeftStopped bool // whether the installation has found the service stopped, and has not started it
 }
 
 // serviceObservation is the state of a service before the installation changed anything.

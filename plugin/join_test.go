@@ -82,7 +82,7 @@ func TestInvalidJoinDocumentIsRejected(t *testing.T) {
 		m.storeDocument(fmt.Sprintf(`{"version": %d}`, i))
 	}
 	msg := m.wantUserError(logical.UpdateOperation, "join-document", map[string]any{"document": "{}"})
-	if !strings.Contains(msg, "bao delete auth/tpm/join-document/") {
+	if !strings.Contains(msg, "bao list auth/tpm/join-document/") {
 		t.Errorf("got error %q", msg)
 	}
 	// Storing an existing document again succeeds, even at the limit.

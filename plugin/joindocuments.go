@@ -68,8 +68,8 @@ func saveJoinDocument(ctx context.Context, s logical.Storage, doc []byte) error 
 		return err
 	}
 	if len(stored) >= maxJoinDocuments {
-		return userErrorf("too many join documents: %d are stored. Delete one that is no longer used: bao delete auth/tpm/%s%s",
-			len(stored), joinDocumentPrefix, stored[0])
+		return userErrorf("too many join documents: %d are stored. A new document needs the place of a document that no host or join command uses. To list them: bao list auth/tpm/%s",
+			len(stored), joinDocumentPrefix)
 	}
 	return s.Put(ctx, &logical.StorageEntry{Key: joinDocumentPrefix + name, Value: doc})
 }

@@ -21,8 +21,8 @@ import (
 	"funlab.casa/omen/tpmsim"
 )
 
-// enableSHA256Command is the command that the plugin suggests if a TPM's quote covers no PCRs.
-const enableSHA256Command = "tpm2_pcrallocate sha256:all+sha1:none"
+// needsSHA256Hint is the command that the plugin suggests if a TPM's quote covers no PCRs.
+const needsSHA256Hint = "the sha256 bank must be active"
 
 // Some real TPMs ship with only the SHA-1 bank active. Such a host can log in if no check is
 // enforced, but its state cannot be promoted. Once the SHA-256 bank is enabled, it behaves like any
@@ -43,7 +43,7 @@ func TestSHA1OnlyTPMIsUnmeasured(t *testing.T) {
 
 	f.mustLogin(p, bootNotChecked, false)
 	v := f.readVerdict("spire", "boot")
-	if !v.Accepted || len(v.WouldRefuse) != 4 || len(v.Findings) != 4 || !v.hasCheckFinding("secure-boot", enableSHA256Command) || len(v.Moved) > 0 {
+	if !v.Accepted || len(v.WouldRefuse) != 4 || len(v.Findings) != 4 || !v.hasCheckFinding("secure-boot", needsSHA256Hint) || len(v.Moved) > 0 {
 		t.Errorf("verdict %+v", v)
 	}
 	before := f.snapshot()
@@ -52,19 +52,19 @@ func TestSHA1OnlyTPMIsUnmeasured(t *testing.T) {
 		t.Error("a login with nothing new was written")
 	}
 	promotion := map[string]any{"host": "spire", "role": "boot", "state_id": v.StateID}
-	if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(msg, enableSHA256Command) {
+	if msg := f.wantUserError(logical.UpdateOperation, "baseline/fleet/promote", promotion); !strings.Contains(msg, needsSHA256Hint) {
 		t.Errorf("got error %q", msg)
 	}
 	f.write("role/boot", map[string]any{"secure_boot": "enforce"})
 	_, logRequested, err := f.tryLogin(p)
 	wantRefusal(t, err, attest.RulePCRSelection)
-	if last := f.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); logRequested || !strings.Contains(last["detail"].(string), enableSHA256Command) {
+	if last := f.mustRequest(logical.ReadOperation, "verdict/spire", nil).Data["last_refusal"].(map[string]any); logRequested || !strings.Contains(last["detail"].(string), needsSHA256Hint) {
 		t.Errorf("asked for the log: %v; got error %v", logRequested, last)
 	}
 	must.OK(t, p.Close())
 
 	f.write("role/boot", map[string]any{"secure_boot": "monitor"})
-	command := exec.CommandContext(t.Context(), "sh", "-c", enableSHA256Command) // run the suggested command verbatim
+	command := exec.CommandContext(t.Context(), "sh", "-c", "tpm2_pcrallocate sha256:all+sha1:none") // run the suggested command verbatim
 	command.Env = append(os.Environ(), "TPM2TOOLS_TCTI=swtpm:path="+f.tpm.Socket())
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

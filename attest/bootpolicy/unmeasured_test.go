@@ -44,7 +44,7 @@ func TestUnmeasuredDetectsResetPCRs(t *testing.T) {
 		"the separator after a boot":  {zeroState(firmwarePCRs, func(v [][]byte) { v[7][0] = 1; extendSeparator(v) }), ""},
 		"a boot":                      {observeWithLog(t, rhel8, defaultSelection), ""},
 		"its digest":                  {FromDigest(defaultSelection, [32]byte{1}), ""},
-		"no PCR":                      {NothingQuoted(withKernelPCR), `run "tpm2_pcrallocate sha384:all+sha1:none"`},
+		"no PCR":                      {NothingQuoted(withKernelPCR), "the sha384 bank must be active"},
 		"zeros":                       {zeroState(defaultSelection, noChange), "all zero"},
 		"their digest":                {FromDigest(defaultSelection, sha256.Sum256(make([]byte, 32*len(defaultSelection.PCRs)))), "all zero"},
 		"a start at locality 3":       {zeroState(defaultSelection, func(v [][]byte) { v[0][31] = 3 }), "all zero"},

@@ -43,7 +43,7 @@ func removeSystemRoots(inv *invocation) error {
 // that environment to detect that dpkg is running.
 func runWithInheritedEnv(ctx context.Context, command []string) error {
 	if output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", command[0], err, termsafe.ShortLine(string(output), 300))
+		return fmt.Errorf("%s: %w", command[0], termsafe.WithOutput(err, string(output)))
 	}
 	return nil
 }
@@ -55,7 +55,7 @@ func detachSets(inv *invocation) error {
 		return err
 	}
 	termsafe.Fprintf(inv.stdout, "omen-agent: the certificates and keys stay in place, but they will no longer be renewed.\n"+
-		"omen-agent: to restore the original files, reinstall the package, run \"omen-agent uninstall\", and remove the package again.\n")
+		"omen-agent: to restore the original files, see \"Uninstall omen-agent from a host\" in the manual.\n")
 	var errs []error
 	for _, set := range sets {
 		links, err := (&install.Installer{Set: set, Log: inv.log}).Detach()

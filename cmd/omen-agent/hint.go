@@ -62,15 +62,15 @@ const replacedTPMHint = "If this is a known host with a new TPM or motherboard, 
 // a rejection, but does not send them to the host.
 var ruleHints = map[attest.Rule]string{
 	attest.RuleHostUnknown: "ask an operator to add this host to fleet.toml with tpm = \"<TPM ID>\", and to run \"omen apply\". " + replacedTPMHint +
-		". In a manual setup, enrol this host with: bao write auth/tpm/host/<name> tpm_ids=<TPM ID> roles=<role>. If the role " +
+		`. Without fleet.toml, see "Enrol a host by its TPM ID" in the manual. If the role ` +
 		"accepts tickets, you can instead ask the operator for one and use --ticket-file",
 	attest.RulePending: "ask an operator to run \"omen approve <host>\" and enter the code <code>. " + replacedTPMHint +
-		". In a manual setup, approve it with: bao write auth/tpm/pending/<TPM ID>/approve name=<host> roles=<role>. Then try again",
+		`. Without fleet.toml, see "Approve a waiting host" in the manual`,
 	attest.RuleUnattested: agent.RestrictionHint,
 	attest.RuleLoginKey: "only root can log in as this host. If the host has lost its login key, as after a reinstallation, " +
 		"an operator can record a new key: set login_key in fleet.toml, and run \"omen apply <host>\"",
-	attest.RuleHostDisabled: "if this host is disabled or quarantined, an operator can allow it again with: omen enable <host>. " +
-		"If it was removed, replaced or denied, its TPM is banned. Before you enrol it again, lift the ban with: omen unban <TPM ID>",
+	attest.RuleHostDisabled: `this host is disabled or quarantined, or its TPM (<TPM ID>) is banned. An operator can see when and why with "omen host <host>". ` +
+		`See "Revoke, repair or remove a host" in the manual`,
 	attest.RuleTicket: "ask the operator for a new ticket. This one has expired, is not for this TPM (<TPM ID>) and role, or was used by another TPM. If you do not know that" +
 		" TPM, tell the operator",
 	attest.RuleNameTaken: "the host name of this ticket is already in use; ask the operator for a ticket with another name",
@@ -81,8 +81,8 @@ var ruleHints = map[attest.Rule]string{
 		" The boot policy does not see kexec, so reboot fully after a kexec." +
 		" To see the reason, an operator can run \"omen host <host>\" or: bao read auth/tpm/verdict/<host>",
 	attest.RuleEventLogNeeded: "OpenBao keeps requesting the event log. See OpenBao's log for the reason",
-	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. If you reverted a virtual machine to a " +
-		"snapshot, cleared the TPM or repaired the motherboard, run: bao write -f auth/tpm/host/<name>/accept-reset. Otherwise find the other machine",
+	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. A repaired motherboard can also cause that. " +
+		`See "Revert a VM snapshot, clone a VM or clear a TPM" in the manual`,
 	attest.RuleKey: "the role requires keys that stay inside the TPM (require_resident). Set key = \"tpm\" for every certificate of this host." +
 		" The services must support such keys: \"omen-agent status --output json\" lists those that do not under cannot_use_tpm_keys",
 	attest.RuleRole:     "check role in agent.toml. The role does not exist, or the host's record in OpenBao does not list it in roles",
@@ -108,8 +108,7 @@ func tpmHint(err error) string {
 	case errors.Is(err, host.ErrAbsent):
 		return "check that the machine has a TPM 2.0 and that it is enabled in the firmware. If it is not at /dev/tpmrm0, set device in [tpm]"
 	case errors.Is(err, host.ErrBusy):
-		return "another program is using the TPM. Use /dev/tpmrm0, which can be shared, or stop the other program. To clear leftover handles from a TPM " +
-			"without a resource manager, run \"tpm2_flushcontext -t\" for objects and \"tpm2_flushcontext -l\" for sessions"
+		return "another program is using the TPM, or has left objects or sessions in it. Programs can share a TPM only through /dev/tpmrm0"
 	case errors.Is(err, host.ErrDenied):
 		return "run omen-agent as root, or as a user with access to the TPM device"
 	case errors.Is(err, host.ErrNoAnswer):

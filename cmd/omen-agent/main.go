@@ -86,7 +86,7 @@ func reportError(stderr io.Writer, err error) int {
 		return 0
 	}
 	stderr = termwrap.NewWriter(stderr, termwrap.Width(stderr))
-	termsafe.Fprintf(stderr, "omen-agent: error: %s\n", err)
+	termsafe.Fprintf(stderr, "omen-agent: error: %s\n", termsafe.Error(err, "  "))
 	if h := hintFor(err); h != "" {
 		termsafe.Fprintf(stderr, "omen-agent: hint: %s\n", h)
 	}

@@ -163,8 +163,8 @@ func TestEveryRejectionRuleHasHint(t *testing.T) {
 		}
 	}
 	for rule, command := range map[attest.Rule]string{
-		attest.RulePending:     "bao write auth/tpm/pending/" + string(id) + "/approve name=<host> roles=<role>",
-		attest.RuleHostUnknown: "bao write auth/tpm/host/<name> tpm_ids=" + string(id),
+		attest.RulePending:     `"omen approve <host>" and enter the code 2a2a-`,
+		attest.RuleHostUnknown: `tpm = "` + string(id),
 	} {
 		if got := hintFor(rejection(rule)); !strings.Contains(got, command) {
 			t.Errorf("%s: %q", rule, got)

@@ -20,12 +20,12 @@ func TestTPMErrorsHaveHints(t *testing.T) {
 		code     int
 		wantHint string
 	}{
-		{host.ErrBusy, agent.StepTPM, exitTPM, "tpm2_flushcontext"},
+		{host.ErrBusy, agent.StepTPM, exitTPM, "another program is using the TPM"},
 		{host.ErrNoAnswer, agent.StepTPM, exitTPM, "power-cycle"},
 		{host.ErrAuth, agent.StepTPM, exitTPM, "owner_auth_file"},
 		{host.ErrStorage, agent.StepKey, exitIssuing, "omen-agent renew"},
 		{host.ErrState, agent.StepKey, exitIssuing, "omen-agent prepare-update"},
-		{&host.NoBankError{Bank: "sha256"}, agent.StepTPM, exitTPM, "tpm2_pcrallocate sha256:all+sha1:none"},
+		{&host.NoBankError{Bank: "sha256"}, agent.StepTPM, exitTPM, "the sha256 bank must be active"},
 		{host.ErrNoRecord, agent.StepKey, exitIssuing, "omen-agent renew"},
 	} {
 		err := &agent.StepError{Step: tc.step, Certificate: "verifier", Err: fmt.Errorf("unseal: %w", tc.cause)}

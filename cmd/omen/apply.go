@@ -224,6 +224,8 @@ func printProgress(w io.Writer, p rollout.Progress) {
 		verb, color := "Finished", termcolor.Green
 		if p.Result.Err != nil {
 			verb, color = "Failed on", termcolor.Red
+		} else if !p.Result.IsUpdated() {
+			verb, color = "Skipped", termcolor.Yellow
 		}
 		termsafe.Fprintf(w, "%s %s after %s (%d of %d)\n", termcolor.Paint(w, color, verb), p.Diff.Host, p.Elapsed.Round(time.Second), p.Finished, p.Total)
 	case p.Diff.SSH == "":
@@ -269,10 +271,10 @@ func printAttestedHosts(w io.Writer, attested []planner.AttestedHost) {
 func printHostResult(rows io.Writer, r *rollout.Result) {
 	prefix := termsafe.Line(r.Host) + "\t"
 	if r.Upgraded != nil {
-		termsafe.Fprintf(rows, "%supgraded omen-agent %s → %s, and its checks passed\n", termsafe.Text(prefix), r.Upgraded.From, r.Upgraded.To)
+		termsafe.Fprintf(rows, "%s%s omen-agent %s → %s, and its checks passed\n", termsafe.Text(prefix), describeVersionChange(r.Upgraded), r.Upgraded.From, r.Upgraded.To)
 	}
-	if r.SSHError != "" {
-		termsafe.Fprintf(rows, "%scould not join over SSH: %s\n", termsafe.Text(prefix), r.SSHError)
+	if r.SSHCause != nil {
+		termsafe.Fprintf(rows, "%snot updated over SSH: %s\n", termsafe.Text(prefix), termsafe.Error(r.SSHCause, "\t"))
 	}
 	isAnnounced := map[string]bool{}
 	for _, cert := range r.Served {
@@ -305,6 +307,19 @@ func printHostResult(rows io.Writer, r *rollout.Result) {
 	case len(r.Served)+len(r.Boot) == 0 && r.Upgraded == nil && r.SSHError == "":
 		termsafe.Fprintf(rows, "%sdone\n", termsafe.Text(prefix))
 	}
+}
+
+func describeVersionChange(u *planner.Upgrade) string {
+	order, isKnown := planner.CompareVersions(u.From, u.To)
+	switch {
+	case !isKnown:
+		return "replaced"
+	case order > 0:
+		return "downgraded"
+	case order == 0:
+		return "reinstalled"
+	}
+	return "upgraded"
 }
 
 // formatInstalledCertificate describes an installed certificate and its expiry. If the host could
@@ -359,7 +374,7 @@ func printFailures(w io.Writer, results ...*rollout.Result) {
 
 func formatFailure(r *rollout.Result) string {
 	var reason strings.Builder
-	termsafe.Fprintf(&reason, "%s\n", r.Err)
+	termsafe.Fprintf(&reason, "%s\n", termsafe.Error(r.Err, "  "))
 	if hint := errhint.Of(r.Err); hint != "" {
 		termsafe.Fprintf(&reason, "  hint: %s\n", termsafe.Lines(hint, "    "))
 	}

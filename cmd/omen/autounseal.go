@@ -56,10 +56,7 @@ func (c *autoUnsealCommand) Run(s *session) error {
 	m := autounseal.Machine{Root: c.root, Unit: c.Unit, Device: c.TPM}
 	switch {
 	case c.Off:
-		if err := m.TurnOff(s.ctx); err != nil {
-			return err
-		}
-		return showAutoUnsealResult(s, autoUnsealOutput{}, "No key shares are stored on this machine. You will have to unseal OpenBao manually after its next restart.")
+		return c.turnOff(s, m)
 	case c.AtStart:
 		sealType, err := m.Unseal(s.ctx)
 		if err != nil {
@@ -68,6 +65,22 @@ func (c *autoUnsealCommand) Run(s *session) error {
 		return showAutoUnsealResult(s, autoUnsealOutput{SharesStored: true, Seal: sealType}, "OpenBao is unsealed.")
 	}
 	return c.setUp(s, m)
+}
+
+// turnOff asks only in a terminal, because scripts run it without --yes.
+func (c *autoUnsealCommand) turnOff(s *session, m autounseal.Machine) error {
+	hasShares, err := m.HasShares()
+	mayHaveShares := hasShares || err != nil
+	if mayHaveShares && s.isInteractive() {
+		termsafe.Fprintf(s.stderr, "WARNING: this deletes the stored key shares. Without your own copies, you can never unseal OpenBao again.\n")
+		if err := s.confirm(c.Yes, "Continue?"); err != nil {
+			return err
+		}
+	}
+	if err := m.TurnOff(s.ctx); err != nil {
+		return err
+	}
+	return showAutoUnsealResult(s, autoUnsealOutput{}, "No key shares are stored on this machine. You will have to unseal OpenBao manually after its next restart.")
 }
 
 func (c *autoUnsealCommand) setUp(s *session, m autounseal.Machine) error {
@@ -83,6 +96,9 @@ func (c *autoUnsealCommand) setUp(s *session, m autounseal.Machine) error {
 		return showAutoUnsealResult(s, autoUnsealOutput{SharesStored: hasShares, Seal: setup.Seal}, "")
 	}
 	printAutoUnsealWarning(s.stderr, setup)
+	if hasShares, _ := m.HasShares(); !hasShares { // unreadable shares cannot unseal either
+		termsafe.Fprintf(s.stderr, "WARNING: if a key share is wrong, OpenBao stays sealed until you enter the right shares.\n")
+	}
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}

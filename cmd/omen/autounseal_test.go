@@ -235,6 +235,21 @@ func TestAutoUnsealPromptsAtTerminal(t *testing.T) {
 	}
 }
 
+func TestAutoUnsealWarnsBeforeItsQuestions(t *testing.T) {
+	f := newUnsealFixture(t)
+	_, output := f.run(t.Context(), autoUnsealCommand{TPM: f.tpm.Device()}, openTestTerminal(t, "n\n"), "text")
+	if !strings.Contains(output, "if a key share is wrong, OpenBao stays sealed") {
+		t.Errorf("first setup: %s", output)
+	}
+	f.storeShares()
+	for _, answer := range []string{"n", "y"} {
+		_, output := f.run(t.Context(), autoUnsealCommand{Off: true}, openTestTerminal(t, answer+"\n"), "text")
+		if isDeleted := f.readSharesFile() == ""; isDeleted != (answer == "y") || !strings.Contains(output, "WARNING: this deletes") {
+			t.Errorf("--off, answer %s: %s", answer, output)
+		}
+	}
+}
+
 // writeHook is an io.Writer that calls the function on each write and discards the data.
 type writeHook func()
 

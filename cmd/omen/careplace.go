@@ -80,22 +80,21 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	case len(rotation.LaggingHosts) > 0:
 		printPendingHosts(w, rotation, progress.file)
 	case len(rotation.PinnedRoles) > 0:
-		termsafe.Fprintf(w, "The new CAs are issuing, except for the roles whose issuer_ref names an old CA. When their clients are ready for the new CA, run:\n")
-		for _, role := range rotation.PinnedRoles {
-			termsafe.Fprintf(w, "  %s\n", setup.UnpinCommand(role))
-		}
-		termsafe.Fprintf(w, "Then run \"omen ca replace\" again.\n")
+		termsafe.Fprintf(w, "The new CAs are issuing, except for these roles, whose issuer_ref names an old CA:\n")
+		printEach(w, "  %s\n", rotation.PinnedRoles)
+		termsafe.Fprintf(w, "The rotation waits until no role does. See \"If other clients use the mount\" in the manual.\n")
 	case rotation.OldCertificates > 0:
-		termsafe.Fprintf(w, "The new CAs are issuing. Certificates from the old CAs that are still valid: %d. Run \"omen ca replace\" again after %s.\n", rotation.OldCertificates, termsafe.Time(rotation.LastOldCertificate.NotAfter.Add(time.Minute)))
-		termsafe.Fprintf(w, "The last one to expire is for %s. To finish sooner, make sure that it is no longer in use, and revoke it: %s\n", abbreviateList(rotation.LastOldCertificate.Names), rotation.LastOldCertificate.Revoke().String())
+		termsafe.Fprintf(w, "The new CAs are issuing. Certificates from the old CAs that are still valid: %d. Run the same command again after %s.\n", rotation.OldCertificates, termsafe.Time(rotation.LastOldCertificate.NotAfter.Add(time.Minute)))
+		termsafe.Fprintf(w, "The last one to expire is for %s, with the serial number %s in %s. The rotation does not wait for revoked certificates.\n",
+			abbreviateList(rotation.LastOldCertificate.Names), rotation.LastOldCertificate.Serial, rotation.LastOldCertificate.Mount)
 		printRestartWarning(w)
 	case rotation.Stage == setup.StageDelete:
-		termsafe.Fprintf(w, "No certificate from the old CAs is still valid. Run \"omen ca replace\" again to delete the old CAs.\n")
+		termsafe.Fprintf(w, "No certificate from the old CAs is still valid. Run the same command again to delete the old CAs.\n")
 		printRestartWarning(w)
 	case rotation.Stage == setup.StageSwitch:
-		termsafe.Fprintf(w, "No hosts left to wait for. Run \"omen ca replace\" again to start issuing from the new CAs.\n")
+		termsafe.Fprintf(w, "No hosts left to wait for. Run the same command again to start issuing from the new CAs.\n")
 	default:
-		termsafe.Fprintf(w, "Run \"omen ca replace\" again to continue.\n")
+		termsafe.Fprintf(w, "Run the same command again to continue.\n")
 	}
 }
 
@@ -122,5 +121,5 @@ func printPendingHosts(w io.Writer, rotation *setup.Rotation, file *fleet.Fleet)
 		}
 		termsafe.Fprintf(w, "  %s\tlast seen %s\t%s\n", m.Host, formatAgo(m.LastSeen, time.Now()), reason)
 	}
-	termsafe.Fprintf(w, "Run \"omen ca replace\" again to continue. To skip a host: omen ca replace --without HOST\n")
+	termsafe.Fprintf(w, "Run the same command again to continue. To skip a host, add --without HOST\n")
 }

@@ -26,6 +26,7 @@ func (s *session) executePlan(plan *plan.Plan, yes bool, question string) error 
 	}
 	printEach(s.stderr, "  %s\n", stepDescriptions(plan))
 	printEach(s.stderr, "note: %s\n", plan.Notes)
+	printEach(s.stderr, "WARNING: %s\n", plan.Warnings)
 	if err := s.confirm(yes || len(plan.Steps) == 0, question); err != nil {
 		return err
 	}

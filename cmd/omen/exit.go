@@ -41,8 +41,8 @@ func handleError(stderr io.Writer, err error) int {
 	if errors.Is(err, errDifference) {
 		return exitDifference
 	}
-	for _, line := range errorLines(err) {
-		termsafe.Fprintf(stderr, "omen: error: %s\n", line)
+	for _, message := range errorMessages(err) {
+		termsafe.Fprintf(stderr, "omen: error: %s\n", message)
 	}
 	hint := errhint.Of(err)
 	if hint == "" && errors.Is(err, errUsage) {
@@ -54,13 +54,15 @@ func handleError(stderr io.Writer, err error) int {
 	return exitCode(err)
 }
 
-// errorLines splits an error message for printing. A fleet file error has one line per validation
-// error, and any other error is treated as a single line.
-func errorLines(err error) []string {
-	if errors.As(err, new(*fleet.Error)) {
-		return strings.Split(err.Error(), "\n")
+// errorMessages returns one message for each validation error of a fleet file, or the message of any other error.
+func errorMessages(err error) (messages []termsafe.Text) {
+	if !errors.As(err, new(*fleet.Error)) {
+		return []termsafe.Text{termsafe.Error(err, "  ")}
 	}
-	return []string{err.Error()}
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		messages = append(messages, termsafe.Text(termsafe.Line(line)))
+	}
+	return messages
 }
 
 func exitCode(err error) int {

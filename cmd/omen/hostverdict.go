@@ -60,13 +60,15 @@ type adviceList struct {
 	taken    []string
 }
 
-// take returns the lines of advice for f that it has not returned before. If another finding's hint
-// says when to run f's command, that hint replaces f's.
+// take returns the lines of advice for f that it has not returned before. If f's hint ends with
+// "omen enable", and another finding's hint says when to run that, the other hint replaces f's.
 func (a *adviceList) take(f *health.Finding) []string {
-	if i := slices.IndexFunc(a.findings, func(other *health.Finding) bool { return strings.Contains(other.Hint, "("+f.Command+")") }); i >= 0 && f.Command != "" {
+	enable := termsafe.Command("omen", "enable", f.Host)
+	i := slices.IndexFunc(a.findings, func(other *health.Finding) bool { return strings.Contains(other.Hint, "("+enable+")") })
+	if i >= 0 && strings.HasSuffix(f.Hint, enable) {
 		f = a.findings[i]
 	}
-	lines := lists.Subtract(append(strings.Split(f.Hint, "\n"), f.LabeledCommand()), "")
+	lines := lists.Subtract(strings.Split(f.NextStep(), "\n"), "")
 	lines = lists.Subtract(lines, a.taken...)
 	a.taken = append(a.taken, lines...)
 	return lines

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/pluginbinary"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -53,6 +54,15 @@ for the CAs of its endorsement key certificates.
 
 // Run configures OpenBao so that hosts can log in and request certificates.
 func (c *initCommand) Run(s *session) error {
+	err := c.run(s)
+	if openbao.IsDenied(err) { // naming only the refused path would take one run for each missing permission
+		return errhint.Errorf(`"omen init" needs the root token, or a policy that allows every path, such as bao-admin. `+
+			`See "Permissions for the setup" in the manual. If you use such a token, `+openbao.ExpiredTokenHint(), "%w", err)
+	}
+	return err
+}
+
+func (c *initCommand) run(s *session) error {
 	bao := s.connect(defaultFleetFile)
 	bao.AuthPath = c.AuthPath
 	if c.Policies {
@@ -72,6 +82,7 @@ func (c *initCommand) Run(s *session) error {
 		printEach(s.stderr, "note: %s\n", plan.Notes)
 	}
 	if c.Commands {
+		printEach(s.stderr, "WARNING: %s\n", plan.Warnings)
 		return s.printCommands(plan)
 	}
 	if len(plan.Steps) > 0 {
@@ -102,6 +113,7 @@ func (c *initCommand) confirmAndExecute(s *session, plan *plan.Plan) error {
 	termsafe.Fprintf(s.stderr, "Planned changes:\n")
 	printEach(s.stderr, "  %s\n", stepDescriptions(plan))
 	printEach(s.stderr, "note: %s\n", plan.Notes)
+	printEach(s.stderr, "WARNING: %s\n", plan.Warnings)
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}

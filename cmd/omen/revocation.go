@@ -21,7 +21,10 @@ func printRevokedCertificates(w io.Writer, r *admin.Revocation) {
 	}
 	printUnpublished(w, r.Unpublished)
 	for _, c := range r.Shared {
-		termsafe.Fprintf(w, "not revoked: %s %s, revoke it: %s\n", strings.Join(c.Names, ", "), whyNotRevoked(c), c.Command)
+		termsafe.Fprintf(w, "not revoked: %s %s (serial number %s in %s)\n", strings.Join(c.Names, ", "), whyNotRevoked(c), c.Serial, c.Mount)
+	}
+	if len(r.Shared) > 0 {
+		termsafe.Fprintf(w, "hint: another machine may depend on these certificates, and a revocation is permanent. See \"Revoke one certificate\" in the manual\n")
 	}
 	printEach(w, "not revoked: %s\n", r.Unrevocable)
 	switch {
@@ -42,24 +45,24 @@ func printUnpublished(w io.Writer, certificates []openbao.IssuedCertificate) {
 		mounts = lists.Union(mounts, c.Mount)
 	}
 	printEach(w, "hint: clients that rely on CRLs still accept these certificates. Check that disable is false in %s/config/crl, "+
-		"and that the CA's certificate has the key usage cRLSign\n", mounts)
+		"that the issuer's usage includes crl-signing, and that the CA's certificate has the key usage cRLSign\n", mounts)
 }
 
-// whyNotRevoked returns the reason, and the condition under which it is safe to revoke the certificate.
+// whyNotRevoked returns the reason why omen has only listed a certificate.
 func whyNotRevoked(c admin.ListedCertificate) string {
 	others := lists.Subtract(c.ReportedBy, c.SelectedReporters...)
 	selected := strings.Join(c.SelectedReporters, " and ")
 	switch {
 	case len(others) > 0:
-		return "is reported by " + strings.Join(c.ReportedBy, " and ") + ". Only if it is no longer in use on " + strings.Join(others, " or ")
+		return "is reported by " + strings.Join(c.ReportedBy, " and ")
 	case selected != "" && len(c.Hosts) > 0:
-		return "is reported only by " + selected + ", but may belong to " + strings.Join(c.Hosts, " or ") + ". If it does not"
+		return "is reported only by " + selected + ", but may belong to " + strings.Join(c.Hosts, " or ")
 	case len(c.Hosts) > 0:
-		return "may belong to " + strings.Join(c.Hosts, " or ") + ". If it does not"
+		return "may belong to " + strings.Join(c.Hosts, " or ")
 	case selected != "":
-		return "is reported only by " + selected + ", but no PKI role confirms that. If no other machine uses it"
+		return "is reported only by " + selected + ", but no PKI role confirms that"
 	default:
-		return "shares a name with the host, and no host reports it. If no other machine uses it"
+		return "shares a name with the host, and no host reports it"
 	}
 }
 

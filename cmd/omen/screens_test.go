@@ -40,7 +40,7 @@ func sampleHost(name, certificate string, state observed.State, now time.Time) *
 
 func violationFindings() []*health.Finding {
 	return []*health.Finding{
-		{Level: health.Problem, Step: health.StepLogin, Host: "node1", Message: "The host is quarantined.", Hint: keylimestatus.RepairViolationHint + "To let it log in again, enable it.", Command: "omen enable node1"},
+		{Level: health.Problem, Step: health.StepLogin, Host: "node1", Message: "The host is quarantined.", Hint: keylimestatus.RepairViolationHint + "Only if you know why it was blocked, and trust it again, let it log in: omen enable node1", Command: "omen host node1"},
 		{
 			Level: health.Problem, Step: health.StepKeylime, Host: "node1", Message: "Keylime state failing: the host fails attestation: ima.validation.ima-ng.not_in_allowlist.",
 			Hint:    keylimestatus.RepairViolationHint + "Then enable the host (omen enable node1). On the tenant's host, this command lists every file that the policy lacks.",

@@ -15,8 +15,8 @@ if [ "$1" = remove ]; then
 		cat >&2 <<'END'
 omen-agent: warning: the cleanup failed, see the error above. The package is removed anyway.
 This host may still trust Omen's root certificates, and nothing will remove them later.
-To retry, install the package and remove it again. Or remove the roots by hand:
-  rm -f /usr/local/share/ca-certificates/omen-????????.crt && update-ca-certificates --fresh
+To retry, install the package and remove it again.
+The roots are in /usr/local/share/ca-certificates, as omen-<8 hex digits>.crt.
 END
 	fi
 fi

@@ -12,6 +12,6 @@ for program in "$plugins"/openbao-plugin-auth-tpm*; do
 	mkdir -p "$plugins/.kept"
 	ln -f "$program" "$plugins/.kept/"
 	case "$1" in
-	0 | remove) echo "$program was kept, because OpenBao may still run it. Once no mount uses this version, run: rm $program" ;;
+	0 | remove) echo "$program was kept, because OpenBao may still run it, and a restored snapshot may need it." ;;
 	esac
 done

@@ -12,9 +12,8 @@ if [ "$1" -eq 0 ]; then
 		cat >&2 <<'END'
 omen-agent: warning: the cleanup failed, see the error above. The package is removed anyway.
 This host may still trust Omen's root certificates, and nothing will remove them later.
-To retry, install the package and remove it again. Or remove the roots by hand:
-  rm -f /etc/pki/ca-trust/source/anchors/omen-????????.crt && update-ca-trust    # Fedora, RHEL
-  rm -f /etc/pki/trust/anchors/omen-????????.crt && update-ca-certificates       # SUSE
+To retry, install the package and remove it again.
+The roots are in /etc/pki/ca-trust/source/anchors or /etc/pki/trust/anchors, as omen-<8 hex digits>.crt.
 END
 	fi
 fi

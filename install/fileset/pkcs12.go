@@ -18,7 +18,6 @@ import (
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/tss2"
 )
 
@@ -82,7 +81,7 @@ func readPassword(root, name string) (string, error) {
 		return "", fmt.Errorf("password: %w", err)
 	}
 	if f.Mode&0o077 != 0 {
-		return "", errhint.Errorf(termsafe.Command("chmod", "go=", name), "password file %s is accessible to users other than its owner", name)
+		return "", errhint.Errorf("omen-agent needs a password file that only root can read. A service that reads the password needs its own copy", "password file %s is accessible to users other than its owner", name)
 	}
 	password := strings.TrimRight(strings.TrimPrefix(string(f.Content), "\ufeff"), "\r\n")
 	if password == "" || strings.Contains(password, "\n") {

@@ -190,8 +190,6 @@ func (p Profile) CheckMainFile(root string) error {
 			return nil
 		}
 	}
-	// The suggested command needs --component, or it would also reset the configuration of all
-	// other components.
-	hint := fmt.Sprintf(`run "keylime_upgrade_config --defaults --component %s" to create %s/%s, or install the distribution's %s/%s`, p.Component, ConfigDir, name, VendorDir, name)
+	hint := fmt.Sprintf(`Keylime needs %s in %s or %s. For a new installation, see "Install Keylime from source" in the manual`, name, ConfigDir, VendorDir)
 	return errhint.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }

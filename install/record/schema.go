@@ -280,7 +280,7 @@ func (o *Original) CheckPath(dir string) error {
 	if o == nil || o.At == "" || o.At == dir {
 		return nil
 	}
-	return errhint.Errorf(`set directory = "`+o.At+`" again. To move the files, set directory in fleet.toml, stop the service, point it at the new directory, and run "omen apply --prune". Without fleet.toml, run "omen-agent uninstall" before you change the setting`, "this set is installed at %s, not at %s: %w", o.At, dir, ErrMoved)
+	return errhint.Errorf(`set directory = "`+o.At+`" again. To move the files, set directory in fleet.toml, stop the service, point it at the new directory, and run "omen apply --prune". Without fleet.toml, the directory cannot change while the certificate is installed`, "this set is installed at %s, not at %s: %w", o.At, dir, ErrMoved)
 }
 
 // DescribeDir returns the record of an original directory whose files were copied into the given

@@ -26,8 +26,8 @@ type Token = conflict.StaticToken
 // ErrActive means that an enabled job also writes the same certificates.
 var ErrActive = errors.New("another job renews the certificates on this host")
 
-// Refusal returns an error that wraps ErrActive and lists the active jobs, with a hint on how to
-// disable them. It returns nil if no job is active. omen-agent itself does not stop because of a
+// Refusal returns an error that wraps ErrActive and lists the active jobs, with a hint for each
+// job. It returns nil if no job is active. omen-agent itself does not stop because of a
 // conflicting job.
 func Refusal(jobs []Rival) error {
 	var descriptions, hints []string

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // AlarmCommand is a command that notifies the operator of an alarm. Like a reload command, it runs
@@ -55,7 +56,7 @@ func (c AlarmCommand) Run(ctx context.Context, root string) error {
 		run = c.runUnit
 	}
 	if err := run(ctx, log); err != nil {
-		return fmt.Errorf("%s: %w%s", c.Words[0], err, f.outputTail())
+		return fmt.Errorf("%s: %w", c.Words[0], termsafe.WithLines(err, f.outputTail()))
 	}
 	return nil
 }

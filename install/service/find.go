@@ -98,7 +98,7 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 
 func unusableUnitError(name, state string) error {
 	if state == "masked" {
-		return HeldError{errhint.Errorf(termsafe.Command("systemctl", "unmask", name)+" && "+termsafe.Command("systemctl", "unmask", "--runtime", name), "unit %s is masked: %w", name, ErrNotFound)}
+		return HeldError{fmt.Errorf("unit %s is masked: %w", name, ErrNotFound)}
 	}
 	return errhint.Errorf(termsafe.Command("systemctl", "status", name), "unit %s is not loaded (%s): %w", name, state, ErrNotFound)
 }

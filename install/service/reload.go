@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/coreos/go-systemd/v22/dbus"
 	"golang.org/x/sys/unix"
@@ -317,7 +316,7 @@ func (r Reload) Outcome(ctx context.Context, root string) error {
 		})
 	}
 	if err != nil {
-		err = wrapReloadError(fmt.Errorf("reload with %s: %w%s", r.Command[0], err, f.outputTail()))
+		err = wrapReloadError(fmt.Errorf("reload with %s: %w", r.Command[0], termsafe.WithLines(err, f.outputTail())))
 	}
 	return err
 }
@@ -390,19 +389,14 @@ func (f runFile) remove() {
 	}
 }
 
-// outputTail returns the end of the command's output as one printable line, with the prefix ": ",
-// for appending to an error. It returns "" if there is no output.
-func (f runFile) outputTail() string {
+// outputTail returns the last lines of the command's output, sanitized.
+func (f runFile) outputTail() []string {
 	log, err := os.OpenFile(f.logPath(), os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		return ""
+		return nil
 	}
 	defer log.Close()
 	_, _ = log.Seek(-maxOutputTail, io.SeekEnd)   // fails for a short log, which is then read from the start
 	text, _ := safefs.ReadAll(log, maxOutputTail) //nolint:errcheck // partial output is good enough
-	spaced := strings.Join(strings.FieldsFunc(string(text), unicode.IsControl), " ")
-	if line := strings.TrimSpace(termsafe.Line(spaced)); line != "" {
-		return ": " + line
-	}
-	return ""
+	return termsafe.SplitLines(string(text), maxOutputTail)
 }

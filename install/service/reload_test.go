@@ -84,12 +84,12 @@ func TestReloadCommandRunsIsolated(t *testing.T) {
 	}
 }
 
-// The error must contain only the end of the command's output, with control characters removed.
+// The error must contain only the end of the command's output, with control characters replaced.
 func TestFailedReloadCommandReportsOutputTail(t *testing.T) {
 	s := findReloadOnly(t, Spec{Reload: Reload{Command: []string{writeScript(t, "head -c 300000 /dev/zero | tr '\\0' 'x'; printf '\\033[1mbad\\nconfiguration'; exit 3")}}})
 	err := s.Restart(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "exit status 3") || !strings.HasSuffix(err.Error(), "x [1mbad configuration") {
-		t.Fatalf("got %.80v…", err)
+	if err == nil || !strings.Contains(err.Error(), "exit status 3") || !strings.HasSuffix(err.Error(), "x\uFFFD[1mbad configuration") {
+		t.Fatalf("got %v", err)
 	}
 	if len(err.Error()) > 1000 || strings.ContainsAny(err.Error(), "\x1b\n") {
 		t.Errorf("%d bytes: %q", len(err.Error()), err)

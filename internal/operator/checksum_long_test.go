@@ -74,7 +74,7 @@ func (c *testCluster) pluginFindings() (text string) {
 func (c *testCluster) checkHealthy(checksum string) {
 	c.t.Helper()
 	bao := c.client.Child()
-	if missing := bao.Nodes().MissingPlugin(bao.AuthPath, checksum, 30*time.Second); len(missing) > 0 {
+	if missing := must.Get(bao.Nodes().MissingPlugin(bao.AuthPath, checksum, 30*time.Second))(c.t); len(missing) > 0 {
 		c.t.Fatalf("%s do not run %s", missing, checksum)
 	}
 	if findings := c.pluginFindings(); findings != "" {
@@ -256,14 +256,14 @@ func TestInitRepairsChangedPluginBinaryInCluster(t *testing.T) {
 	f.waitForNodeCount(2)
 	_, err = runInit(f.client, loopbackOptions(f.Cluster))
 	checkContains(t, fmt.Sprint(err), "the plugin is repaired", "only these respond")
-	if missing := f.client.Nodes().MissingPlugin(f.client.AuthPath, checksum, 0); len(missing) > 0 {
+	if missing := must.Get(f.client.Nodes().MissingPlugin(f.client.AuthPath, checksum, 0))(t); len(missing) > 0 {
 		t.Fatalf("%s were not repaired", missing)
 	}
 	must.OK(t, standby.Start(t.Context()))
 	// The standby responds with its old data until the leader's replication backoff ends, which can
 	// take ten seconds. An upgrade that starts earlier may time out waiting for the standby.
 	f.waitForNodeCount(3)
-	if missing := f.client.Nodes().MissingPlugin(f.client.AuthPath, checksum, time.Minute); len(missing) > 0 {
+	if missing := must.Get(f.client.Nodes().MissingPlugin(f.client.AuthPath, checksum, time.Minute))(t); len(missing) > 0 {
 		t.Fatalf("%s did not pick up the repair", missing)
 	}
 	f.checkInitSucceeds()

@@ -91,11 +91,11 @@ func TestAcceptBootCommandForPinnedHost(t *testing.T) {
 	unmeasured := rejectedWith(strings.Repeat("00", 32))
 	accepted := &openbao.BootVerdict{Role: "bao-agent", Accepted: true}
 	for want, boots := range map[string][]*openbao.BootVerdict{
-		"omen baseline promote web":                       {measured},
-		"omen baseline promote web --role omen":           {accepted, measured},
-		"bao write auth/tpm/host/web pcr_digests=old,new": {unmeasured},
+		"omen baseline promote web":             {measured},
+		"omen baseline promote web --role omen": {accepted, measured},
+		"":                                      {unmeasured},
 	} {
-		if got := pinned.AdviseOnBoot("auth/tpm", boots).Command; got != want {
+		if got := pinned.AdviseOnBoot(boots).Command; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -102,7 +102,11 @@ func runInit(c *openbao.Client, opts setup.InitOptions) (openbao.Fleet, error) {
 
 func nodesMissingPlugin(c *openbao.Client) (addresses, notes []string, err error) {
 	nodes := c.Nodes()
-	for _, n := range nodes.MissingPlugin(c.AuthPath, "", 0) {
+	missing, err := nodes.MissingPlugin(c.AuthPath, "", 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, n := range missing {
 		addresses = append(addresses, n.Address)
 	}
 	return addresses, nodes.UncheckedNotes(), c.Err()

@@ -46,7 +46,7 @@ func (s Signers) add(hashed []byte, name string) {
 }
 
 // ErrValidationOff means that shim starts unsigned kernels, although the firmware enforces Secure Boot.
-var ErrValidationOff = errors.New("shim does not verify signatures (to turn that on, run: mokutil --enable-validation)")
+var ErrValidationOff = errors.New("shim does not verify signatures (its validation is turned off)")
 
 // ReadSigners returns the signers with which the firmware and shim have authorized code. The result is
 // empty if the log names no certificate and no image hash. The caller must have verified PCR 7.

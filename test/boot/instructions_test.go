@@ -126,8 +126,7 @@ func (h *testHost) checkProfile(p scenarios.Program) {
 	h.runAgentUnitHint(output)
 	info := h.lookupProfile(p.Profile)
 	if info.Add != "" {
-		lines, err := scenarios.ParseSuggestedConfig(output)
-		must.OK(h.T, err)
+		_, lines, _ := strings.Cut(info.Add, "\n")
 		h.MustRun("sh", "-ec", p.AddConfig, "sh", lines)
 		h.runPrintedCommand(output, `systemctl re(?:load|start) \S+\.service`)
 	}

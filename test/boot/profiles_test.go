@@ -269,8 +269,7 @@ func (r *deploymentRun) runPrintedReload(output string) {
 func (r *deploymentRun) installFirstCertificate() {
 	r.MustRun("systemctl", "start", r.resolvedProfile.Unit)
 	output := r.renew()
-	lines, err := scenarios.ParseSuggestedConfig(output)
-	must.OK(r.T, err)
+	_, lines, _ := strings.Cut(r.resolvedProfile.Add, "\n")
 	r.addConfigLines(lines)
 	r.runPrintedReload(output)
 }

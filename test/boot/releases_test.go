@@ -72,8 +72,8 @@ func (h *testHost) checkLifecycle(postgresVersion string) {
 	h.writeAgentConfig(config)
 	h.powerCycle()
 	for _, p := range programs {
-		lines, err := scenarios.ParseSuggestedConfig(h.MustRun("omen-agent", "renew", "--certificate", p.Profile))
-		must.OK(h.T, err)
+		h.MustRun("omen-agent", "renew", "--certificate", p.Profile)
+		_, lines, _ := strings.Cut(h.lookupProfile(p.Profile).Add, "\n")
 		h.MustRun("sh", "-c", p.AddConfig, "sh", lines)
 		h.MustRun("systemctl", "reload", p.Unit)
 	}

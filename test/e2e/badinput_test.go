@@ -32,7 +32,7 @@ var badInputCases = []failureCase{
 	{"configuration is not valid TOML", withConfigChange("[pki]", "[pki"),
 		2, "/etc/omen-agent/agent.toml:12", "expected", "the format is TOML"},
 	{"configuration is world-writable", withShellCommand("chmod 0666 /etc/omen-agent/agent.toml", "chmod 0644 /etc/omen-agent/agent.toml"),
-		2, testnet.AgentConfig, "can be written by users other than root", "chmod go-w"},
+		2, testnet.AgentConfig, "can be written by users other than root", "no user but root can change"},
 	{"anchor file missing", withConfigChange(testnet.AnchorFile, "/etc/omen-agent/absent.pem"),
 		2, "/etc/omen-agent/agent.toml:13", "/etc/omen-agent/absent.pem: no such file", "name a PEM file with the trusted root certificate"},
 	{"TPM absent", withConfigChange("unix:/", "unix:/absent/"),
@@ -46,7 +46,7 @@ var badInputCases = []failureCase{
 	{"OpenBao's certificate has a different name", withConfigChange("auth_path =", "tls_server_name = \"other.funlab.casa\"\nauth_path ="),
 		4, "challenge", "bad-certificate", "tls_server_name"},
 	{"host not enrolled", deleteEnrolment,
-		3, "login", "refused: host-unknown (HTTP 403)", "enrol this host with: bao write auth/tpm/host/<name>"},
+		3, "login", "refused: host-unknown (HTTP 403)", "add this host to fleet.toml"},
 	{"auth role missing", withConfigChange(`"keylime"`, `"absent"`),
 		3, "challenge", "refused: role (HTTP 403)", "check role in agent.toml. The role does not exist"},
 	{"auth method missing", withConfigChange(`"auth/tpm"`, `"auth/absent"`),
@@ -68,7 +68,7 @@ var badInputCases = []failureCase{
 	{"certificate lifetime exceeds the request", withRoleChange(map[string]any{"not_before_duration": "3600s"}),
 		6, "check verifier", "rule validity: the lifetime is 25h0m0s, but 24h0m0s was requested", "not_before_duration"},
 	{"root expired", useExpiredRoot,
-		6, "check verifier", "rule issuer-expired", "replace the expired CA of the PKI mount"},
+		6, "check verifier", "rule issuer-expired", "a CA of the PKI mount has expired"},
 	{"anchor is a different root", useWrongAnchor,
 		6, "check verifier", "rule chain", "copy the root certificate of the PKI mount"},
 	{"disk full", fillStateDisk,
@@ -76,11 +76,11 @@ var badInputCases = []failureCase{
 	{"disk read-only", withShellCommand("mount --bind /var/lib/omen-agent /var/lib/omen-agent && mount -o remount,bind,ro /var/lib/omen-agent", "umount /var/lib/omen-agent"),
 		7, "install", "read-only file system", "writable"},
 	{"service user missing", deleteKeylimeUser,
-		7, "install", "certificate verifier: missing service user", "useradd --system keylime"},
+		7, "install", "certificate verifier: missing service user", "that user must exist"},
 	{"drop-in overrides the managed settings", addOverridingDropIn,
 		7, "install", "/etc/keylime/verifier.conf.d/90-site.conf: server_cert: setting is overridden", "remove the setting from that file"},
 	{"Keylime configuration file missing", withShellCommand("mv /etc/keylime/verifier.conf /run/verifier.conf", "mv /run/verifier.conf /etc/keylime/verifier.conf"),
-		7, "install", "verifier.conf: main configuration file is missing", "keylime_upgrade_config"},
+		7, "install", "verifier.conf: main configuration file is missing", "Keylime needs verifier.conf"},
 	{"another omen-agent holds the lock", holdInstallLock,
 		7, "install", "another omen-agent is installing", "wait for the other process to finish"},
 }
@@ -118,7 +118,7 @@ func TestFailedRenewalKeepsInstalledCertificate(t *testing.T) {
 	}
 	before := currentGeneration(t, h.Host)
 	enableLegacyTimer(ctx, t, h)
-	if output := runAgent(ctx, t, h.Host, "status").Stdout; !strings.Contains(strings.Join(strings.Fields(output), " "), "systemctl disable --now renew-keylime-certs.timer") {
+	if output := runAgent(ctx, t, h.Host, "status").Stdout; !strings.Contains(strings.Join(strings.Fields(output), " "), "uses the certificates: renew-keylime-certs.timer") {
 		t.Errorf("status does not mention the legacy timer:\n%s", output)
 	}
 	renew(ctx, t, h.Host, 0)

@@ -141,7 +141,7 @@ func TestJoinWithOnlySHA1Bank(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	h := env.addJoiningHost(ctx, t, "sha1")
 	must.OK(t, h.TPM.Allocate(tpm2.TPMAlgSHA1))
-	const hint = "tpm2_pcrallocate sha256:all+sha1:none"
+	const hint = "the sha256 bank must be active"
 	checkExit(t, h.Host, runAgent(ctx, t, h.Host, "identity"), 0, string(h.id), "NOT measured", hint)
 	checkExit(t, h.Host, must.Get(h.RunAgent(ctx, "join", "https://127.0.0.1:1", h.joinArgs[1], "tenant", "--no-wait"))(t), 4, hint)
 	env.allowTenant(ctx, t, h.Name)
@@ -328,7 +328,7 @@ func TestJoinRejectsBadInput(t *testing.T) {
 	t.Log("a manually written agent.toml")
 	h.replaceFile(t, testnet.AgentConfig, []byte(h.AgentTOML(h.certificates)))
 	before = snapshotInstallDirs(t, h.Host)
-	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "\n-role", "\n+role ", " = \"fleet\"\n", "nothing was changed", "omen-agent uninstall")
+	checkExit(t, h.Host, h.join(ctx, t, "tenant"), 2, "\n-role", "\n+role ", " = \"fleet\"\n", "nothing was changed", "If agent.toml already exists")
 	checkUnchanged(t, before, snapshotInstallDirs(t, h.Host))
 }
 

@@ -101,7 +101,10 @@ func (h sinkHost) writeSinkRole(ctx context.Context, t *testing.T, changes map[s
 // setSecret stores value in the secret that "bao agent" renders.
 func (h sinkHost) setSecret(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
-	h.env.baoWrite(ctx, t, sinkSecretPath, map[string]any{"data": map[string]any{"word": value}})
+	must.OK(t, wait.Poll(ctx, func(ctx context.Context) error { // a new KV mount refuses writes for a moment
+		_, err := h.env.Network.Bao.Write(ctx, sinkSecretPath, map[string]any{"data": map[string]any{"word": value}})
+		return err
+	}))
 }
 
 // startBaoAgent starts "bao agent" as the user who owns the token file, and waits until it has
@@ -184,7 +187,7 @@ func TestLoginCommand(t *testing.T) {
 		t.Errorf("self-lookup without the default policy: got %v, want permission denied", err)
 	}
 	h.writeSinkRole(ctx, t, map[string]any{"host_policy": true})
-	failureCase{wantCode: 7, wantStep: "install", wantError: "have the policy omen-host-login", wantHint: "host_policy=false"}.checkResult(t,
+	failureCase{wantCode: 7, wantStep: "install", wantError: "have the policy omen-host-login", wantHint: "a role of its own"}.checkResult(t,
 		runAgent(ctx, t, h.Host, "login", "--sink", sinkFile))
 	failureCase{wantCode: 2, wantStep: "login", wantError: "whose tokens can sign this host's certificates", wantHint: "a separate role"}.checkResult(t,
 		runAgent(ctx, t, h.Host, "login", "--sink", sinkFile, "--role", testnet.AgentRole))

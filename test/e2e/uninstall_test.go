@@ -61,7 +61,7 @@ func TestRollbackUninstallAndForget(t *testing.T) {
 	}
 	h.checkServes(ctx, t, firstCert)
 
-	if r := runAgent(ctx, t, h.Host, "forget"); r.Code == 0 || !strings.Contains(r.Stderr, "uninstall") {
+	if r := runAgent(ctx, t, h.Host, "forget"); r.Code == 0 || !strings.Contains(r.Stderr, "is still installed") {
 		t.Errorf("forget did not refuse while certificates are installed: exit code %d\n%s", r.Code, r.Stderr)
 	}
 	if r := runAgent(ctx, t, h.Host, "uninstall"); r.Code != 0 {

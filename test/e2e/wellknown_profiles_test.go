@@ -31,8 +31,8 @@ func TestBuiltinProfilesRenewWithoutDowntime(t *testing.T) {
 			must.Get(h.MustRun(ctx, "sh", "-c", p.Start))(t)
 			t.Cleanup(func() { h.stopProgram(t, p) })
 
-			first := renew(ctx, t, h.Host, 0)
-			lines := must.Get(scenarios.ParseSuggestedConfig(first.Stdout))(t)
+			renew(ctx, t, h.Host, 0)
+			lines := must.Get(scenarios.ExampleConfig(ctx, h.Host, p.Profile))(t)
 			must.Get(h.MustRun(ctx, "sh", "-c", p.AddConfig, "sh", lines))(t)
 			must.Get(h.MustRun(ctx, p.Reload[0], p.Reload[1:]...))(t)
 			must.OK(t, wait.Poll(ctx, func(ctx context.Context) error {

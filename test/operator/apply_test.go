@@ -62,7 +62,7 @@ func TestPlanAndApply(t *testing.T) {
 	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  to finish, run the join command on the host. To print that command, run: omen join-command nginx$`,
 		`(?m)^web4: write sys/policies/acl/omen-host-web4: HTTP 403: permission denied$`, `(?m)^  hint: log in with a token that is allowed to do this`,
 		`(?m)^  not done: update the host's policy; enrol the TPM$`,
-		"error: apply failed on 1 of 2 hosts: web4", `hint: .*"omen apply" again`)
+		"error: apply failed on 1 of 2 hosts: web4", "hint: .*the same command again")
 	t.Setenv("BAO_ADDR", address)
 
 	var got struct {
@@ -82,7 +82,7 @@ func TestPlanAndApply(t *testing.T) {
 	closedAddress := startClosingListener(t)
 	sshFleet := writeFleetFile(t, "[host.web5]\nssh = \"root@"+closedAddress+"\"\nnginx = [\"web5.example.test\"]\n")
 	runOmen(t, "", "plan", "-f", sshFleet).expect(10, `(?m)^\+ web5 +enrol over SSH \(root@`+closedAddress+`\)`)
-	runOmen(t, "", "apply", "-f", sshFleet, "--yes").expect(1, `(?m)^web5: root@`+closedAddress+`: .*Connection`, `hint: check that you can log in: ssh -p \d+ root@127.0.0.1`,
+	runOmen(t, "", "apply", "-f", sshFleet, "--yes").expect(1, `(?ms)^web5: .*Connection`, `hint: check that you can log in: ssh -p \d+ root@127.0.0.1`,
 		"set ssh in the fleet file")
 	if f.Read("sys/policies/acl/omen-host-web5") != nil {
 		t.Error("an unreachable host got a policy in OpenBao")

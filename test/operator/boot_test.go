@@ -108,7 +108,7 @@ func TestPrintedSettingAcceptsSignedBoot(t *testing.T) {
 
 	// An unknown kernel option may open a root shell, so omen suggests no setting for it.
 	b.boot(web, "new-option", attest.RuleBootPolicy)
-	details := b.run("status").runHint("omen host")
+	details := b.run("status").runHint("omen host web")
 	if strings.Contains(details.stdout, "boot_options =") {
 		t.Errorf("omen host suggests the option:\n%s", details.stdout)
 	}

@@ -74,7 +74,6 @@ func TestReplaceIgnoresPlantedRoots(t *testing.T) {
 	if found := acceptedSuccessors(t); len(found) != 1 || slices.ContainsFunc(planted, found[0].New.Equal) {
 		t.Fatalf("hosts accept %d successors, or a planted one", len(found))
 	}
-	first.runHint("bao delete").expect(0)
 	runOmenLogged(t, "ca replace -y").expect(10)
 	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
 	if slices.ContainsFunc(planted, parseCertificate(t, runOmenLogged(t, "ca --pem").stdout).Equal) {

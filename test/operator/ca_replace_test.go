@@ -73,13 +73,13 @@ func TestReplaceCA(t *testing.T) {
 	runOmenLogged(t, "ca replace --without db").expect(10, "0 of 1 hosts")
 	reportRoots(f, "web", oldAndNew, nil)
 	waiting := runOmenLogged(t, "ca replace")
-	waiting.expect(10, "1 of 2 hosts")
+	waiting.expect(10, "1 of 2 hosts", "add --without HOST")
 
-	switched := waiting.runHint("omen ca replace --without", "HOST", "db")
+	switched := runOmenLogged(t, "ca replace --without db -y")
 	switched.expect(10, `(?s)start issuing certificates from "pki_keylime_clients root 2".*start issuing certificates from "Omen Intermediate CA 2".*the default issuer of pki_root`,
 		"still valid: 1", "is for web.example.test")
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
-	switched.runHint("bao write").expect(0)
+	switched.revokeNamedCertificate()
 	runOmenLogged(t, "ca replace -y").expect(10, "1 of 2 hosts")
 	runOmenLogged(t, "ca replace --without db -y").expect(0, `"Omen Root CA" in pki_root, "Omen Intermediate CA" in pki_int`, "must join again. Skipped hosts: db", "The CAs are replaced")
 	runOmenLogged(t, "ca").expect(0, "web still trusts an earlier root "+old[0])

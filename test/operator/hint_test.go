@@ -110,3 +110,13 @@ func runOmenLine(t *testing.T, command string) *result {
 	t.Helper()
 	return runOmen(t, "", strings.Fields(command)...)
 }
+
+// revokeNamedCertificate follows the manual to revoke the first certificate that the output names.
+func (r *result) revokeNamedCertificate() {
+	r.t.Helper()
+	found := regexp.MustCompile(`serial number (\S+) in (\w+)`).FindStringSubmatch(r.stdout + r.stderr)
+	if found == nil {
+		r.t.Fatalf("%s names no certificate:\n%s%s", r.command, r.stdout, r.stderr)
+	}
+	runShell(r.t, fmt.Sprintf("bao write %[2]s/revoke serial_number=%[1]s && bao read %[2]s/crl/rotate", found[1], found[2])).expect(0)
+}

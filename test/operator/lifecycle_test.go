@@ -30,7 +30,7 @@ func TestQuarantineAndEnable(t *testing.T) {
 	runOmen(t, "", "enable", "web", "--yes").expect(0, "allow logins by web", "(?m)^done$")
 	other.Login()
 	sharedSerial := web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
-	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "not revoked: www.example.test may belong to other. If it does not, revoke it: bao write pki_int/revoke serial_number="+sharedSerial)
+	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(10, "not revoked: www.example.test may belong to other .serial number "+sharedSerial)
 	runOmen(t, "", "quarantine", "nobody", "-y").expect(1, "host nobody does not exist")
 }
 

@@ -87,8 +87,8 @@ func TestAuditFindsWhatRestrictedHostWouldKeep(t *testing.T) {
 	f.omen("audit").expect(0)
 	f.Write("sys/policies/acl/default", map[string]any{"policy": readsSecrets})
 	audit := f.omen("audit")
-	audit.expect(10, "restricted hosts keep the policy default")
-	audit.runHint("bao write").expect(0)
+	audit.expect(10, "restricted hosts keep the policy default", "lacks token_no_default_policy")
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"token_no_default_policy": true})
 	f.omen("audit").expect(0)
 
 	f.Write("identity/entity/id/"+f.EntityID(web), map[string]any{"policies": "extra"})

@@ -120,7 +120,7 @@ func TestRevokeAfterNameMovedAway(t *testing.T) {
 	got.expect(10, "is reported only by lost.*"+held, "is reported by next.*"+inUse)
 	f.wantSame("hosts", f.List(fleettest.AuthPath+"/host"), []string{"next"})
 	f.wantCRL(fleettest.PKIPath)
-	got.runHint("bao write pki_int/revoke serial_number=" + held).expect(0)
+	got.after("only by lost").revokeNamedCertificate()
 	f.wantCRL(fleettest.PKIPath, held)
 }
 
@@ -191,7 +191,7 @@ func TestRemoveFinishesAfterLastRoleWasPruned(t *testing.T) {
 	f.Delete(fleettest.PKIPath + "/roles/web.nginx")
 	got := runOmenLine(t, "quarantine web --revoke -y")
 	got.expect(10, held)
-	got.runHint("bao write").expect(0)
+	got.revokeNamedCertificate()
 	f.wantCRL(fleettest.PKIPath, held)
 	runOmenLine(t, "remove web --revoke -y").expect(0, "the host has no valid certificate")
 }
@@ -239,7 +239,7 @@ func TestRevokeInEarlierMount(t *testing.T) {
 	t.Setenv("BAO_TOKEN", f.CreateToken("released"))
 	runOmenLine(t, "quarantine db --revoke -y").expect(10, "cannot find.*"+serials["db"], "not checked: whether db may use further")
 	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator"))
-	runOmenLine(t, "remove db --revoke -y").expect(10, "any certificate from pki_old", "bao write pki_old/revoke serial_number="+serials["db"], "(?m)^done$")
+	runOmenLine(t, "remove db --revoke -y").expect(10, "any certificate from pki_old", serials["db"]+" in pki_old", "(?m)^done$")
 }
 
 func TestRemoveWithRestrictedToken(t *testing.T) {

@@ -31,15 +31,18 @@ func TestSecretFollowsRenamedHost(t *testing.T) {
 	const restic = "secrets = [\"restic\"]\n"
 	web := file("web", restic)
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv"})
-	runOmen(t, "", "plan", "-f", web).after("breaks the mount's other clients").runHint("bao kv enable-versioning").expect(0)
+	runOmen(t, "", "plan", "-f", web).after("breaks the mount's other clients").expectAbsent("enable-versioning")
+	runShell(t, "bao kv enable-versioning kv").expect(0)
 	runOmen(t, "", "plan", "-f", web).expect(10, "grant permission to read the secret restic")
 	f.Delete("sys/mounts/kv")
-	runOmen(t, "", "plan", "-f", web).runHint("bao secrets enable").expect(0)
+	runOmen(t, "", "plan", "-f", web).after("there is no KV mount at kv/")
+	runShell(t, "bao secrets enable -path=kv kv-v2").expect(0)
 	restoreToken := useOperatorToken(t, f)
 	applied := runOmen(t, "", "apply", "-y", "-f", web)
 	restoreToken()
 	applied.expect(0, "the secret restic has no value yet", "omen join-command nginx secret:restic")
-	applied.runHint("bao kv put").expect(0)
+	applied.expect(0, "reads it from kv/hosts/web/restic")
+	wait.For(t, time.Minute, "kv/ to accept a value", func() bool { return runShell(t, "bao kv put kv/hosts/web/restic KEY=VALUE").code == 0 })
 	wantReadable("web", "kv/data/hosts/web/restic", "kv/data/shared/restic")
 
 	www := file("www", restic+"was = \"web\"\n")
@@ -58,7 +61,7 @@ func TestSecretFollowsRenamedHost(t *testing.T) {
 }
 
 // A new value at the host's own path would hide the shared secret from then on.
-func TestHintRestoresDeletedVersionOfSharedSecret(t *testing.T) {
+func TestHintNamesDeletedVersionOfSharedSecret(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
 	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nsecrets = [\"app\"]\n", f.NewHost("web").ID))
@@ -69,7 +72,8 @@ func TestHintRestoresDeletedVersionOfSharedSecret(t *testing.T) {
 		runShell(t, "bao kv "+verb+" -versions=$(bao kv put -field=version kv/shared/app password=wrong) kv/shared/app").expect(0)
 		got := runOmenLine(t, "plan -f "+file)
 		got.expectAbsent("kv/hosts")
-		got.after("kv/shared/app was deleted").runHint("bao kv rollback", "NUMBER", "1").expect(0)
+		got.after("kv/shared/app was deleted").runHint("bao kv metadata get").expect(0, "Version 1")
+		runShell(t, "bao kv rollback -version=1 kv/shared/app").expect(0)
 		runShell(t, "bao kv get -field=password kv/shared/app").expect(0, "good")
 	}
 }

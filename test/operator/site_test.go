@@ -46,7 +46,8 @@ func TestRotationKeepsOtherClientWorking(t *testing.T) {
 	const asksToStart = "No rotation is under way"
 	runShell(t, "omen ca replace").expect(10, asksToStart, "pki_int/roles/lab")
 	runShell(t, "omen ca replace").expectAbsent(asksToStart)
-	runOmenLogged(t, "ca replace -y").runHint("bao patch").expect(0)
+	runOmenLogged(t, "ca replace -y").expect(10, `names an old CA:\s+pki_int/roles/lab`)
+	runShell(t, "bao patch pki_int/roles/lab issuer_ref=default").expect(0)
 
 	runShell(t, `set -e
 bao write -field=certificate pki_int/issue/lab common_name=nas.test >$DIR/leaf.pem
@@ -67,5 +68,5 @@ func TestRemoveKeepsRoleNamedAfterDNSName(t *testing.T) {
 	if roles := f.List("pki_int/roles"); !slices.Equal(roles, []string{"web.example.test"}) {
 		t.Errorf("the remaining roles are %q", roles)
 	}
-	removed.runHint("bao delete").expect(0)
+	removed.expect(0, "web.example.test stays")
 }

@@ -83,10 +83,9 @@ func TestSPIREAgentKeepsIDAcrossRenewals(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	t.Cleanup(cancel)
 	env := newTestEnv(ctx, t)
-	result, err := scenarios.Renew(ctx, env.Auth, 0)
-	must.OK(t, err)
-	env.startSPIRE(ctx, t, result.Stdout)
-	_, err = env.Auth.MustRun(ctx, env.binDir+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workloadID, "-selector", "unix:uid:0")
+	must.Get(scenarios.Renew(ctx, env.Auth, 0))(t)
+	env.startSPIRE(ctx, t)
+	_, err := env.Auth.MustRun(ctx, env.binDir+"/spire-server", "entry", "create", "-socketPath", serverSocket, "-parentID", agentID, "-spiffeID", workloadID, "-selector", "unix:uid:0")
 	must.OK(t, err)
 	must.OK(t, env.agent.WaitUntil(ctx, env.checkAttested))
 	for range 3 {
@@ -114,11 +113,10 @@ func newTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	return env
 }
 
-// startSPIRE starts the SPIRE server and agent. The agent's configuration includes the lines that
-// renewOutput suggests.
-func (env *testEnv) startSPIRE(ctx context.Context, t *testing.T, renewOutput string) {
+// startSPIRE starts the SPIRE server and agent. The agent's configuration includes the profile's example.
+func (env *testEnv) startSPIRE(ctx context.Context, t *testing.T) {
 	t.Helper()
-	lines, err := scenarios.ParseSuggestedConfig(renewOutput)
+	lines, err := scenarios.ExampleConfig(ctx, env.Auth, profile)
 	must.OK(t, err)
 	must.OK(t, env.Auth.MkdirAll("/run/spire", 0o755))
 	must.OK(t, env.Auth.WriteFile("/run/spire/root.pem", env.Network.RootPEM(), 0o644))

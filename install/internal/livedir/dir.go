@@ -34,7 +34,6 @@ import (
 
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // StagingName is the subdirectory that holds the staged files, and the backups of the previous
@@ -210,7 +209,7 @@ func (d *Dir) Clear() error {
 	err = d.dir.RemoveFlatDir(StagingName)
 	if errors.Is(err, unix.EISDIR) {
 		stagingPath := path.Join(d.dir.Path(), StagingName)
-		return errhint.Errorf(termsafe.Command("rm", "-r", stagingPath), "%s contains a directory that was not created by omen-agent", stagingPath)
+		return errhint.Errorf("omen-agent needs that path for itself, and does not delete what others have put there", "%s contains a directory that was not created by omen-agent", stagingPath)
 	}
 	if err != nil {
 		return err

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/shared/alarm"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // AlarmKind is the category of an alarm.
@@ -98,15 +97,15 @@ func (s *State) raiseAlarms() {
 		s.raise(AlarmClock, alarm.Warning, "", s.Clock.String())
 	}
 	for _, path := range slices.Sorted(maps.Keys(s.ExpiredCRLs)) {
-		s.raise(AlarmCRL, alarm.Info, "", fmt.Sprintf("the revocation list of %s expired %s ago, so clients that check it refuse every certificate. To rebuild it automatically, run: %s",
-			path, alarm.FormatDuration(s.Time.Sub(s.ExpiredCRLs[path])), termsafe.Command("bao", "write", path+"/config/crl", "auto_rebuild=true")))
+		s.raise(AlarmCRL, alarm.Info, "", fmt.Sprintf("the revocation list of %s expired %s ago, so clients that check it refuse every certificate. See \"Settings for each PKI mount\" in the manual",
+			path, alarm.FormatDuration(s.Time.Sub(s.ExpiredCRLs[path]))))
 	}
 	if len(s.EntityPolicies) > 0 {
 		s.raise(AlarmEntityPolicies, alarm.Warning, "", EntityAlarmMessage(s.EntityPolicies))
 	}
 	for _, c := range s.Certificates {
 		for _, ca := range s.Authorities[c.Name] {
-			s.raise(AlarmCAExpiry, alarm.CALevel(ca.NotBefore, ca.NotAfter, s.Time, c.Config.TTL.Duration), "", ca.DescribeExpiry(s.Time)+"; replace the CA")
+			s.raise(AlarmCAExpiry, alarm.CALevel(ca.NotBefore, ca.NotAfter, s.Time, c.Config.TTL.Duration), "", ca.DescribeExpiry(s.Time))
 		}
 	}
 }

@@ -50,12 +50,12 @@ func TestRaiseAlarms(t *testing.T) {
 		{"entity policies", func(s *Status) { s.EntityPolicies = []string{"admin", "omen-host-web"} },
 			[]Alarm{{AlarmEntityPolicies, alarm.Warning, "", "this host gets extra policies from its identity entity in OpenBao: admin, omen-host-web"}}},
 		{"an old revocation list", func(s *Status) { s.ExpiredCRLs = map[string]time.Time{"pki_int": now.Add(-80 * time.Hour)} },
-			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, so clients that check it refuse every certificate. To rebuild it automatically, run: " +
-				"bao write pki_int/config/crl auto_rebuild=true"}}},
+			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, so clients that check it refuse every certificate. " +
+				`See "Settings for each PKI mount" in the manual`}}},
 		{"a CA near expiry, named once", func(s *Status) {
 			ca := trust.Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
 			s.Authorities = map[string][]trust.Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}
-		}, []Alarm{{AlarmCAExpiry, alarm.Warning, "", `the CA "Old CA" expires in 42d; replace the CA`}}},
+		}, []Alarm{{AlarmCAExpiry, alarm.Warning, "", `the CA "Old CA" expires in 42d`}}},
 		{"the most urgent first", func(s *Status) { s.Interrupted = true; s.Failure = &Failure{Message: "no"}; s.setExpiry(now) },
 			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmInterrupted, alarm.Warning, "", "an installation was interrupted"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},

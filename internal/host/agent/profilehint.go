@@ -14,8 +14,8 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// explainProfile adds the name of the certificate's profile to an installation error, with a hint
-// on how to override the profile. The operator did not write the profile's settings, and may not
+// explainProfile adds a hint to an installation error, on how to override the certificate's
+// profile. The operator did not write the profile's settings, and may not
 // know that they exist.
 func (s certSet) explainProfile(err error) error {
 	if s.isKeylime() || len(s.certs) == 0 {
@@ -34,7 +34,7 @@ func explainProfile(cert *config.Certificate, err error) error {
 	default:
 		return err
 	}
-	return errhint.Errorf(hint, "profile %s: %w", cert.ProfileName(), err)
+	return errhint.Errorf(hint, "%w", err)
 }
 
 // ExplainFinding returns the error of a finding. If the service presents the wrong certificate, it

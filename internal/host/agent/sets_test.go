@@ -205,9 +205,8 @@ func TestOrphanedCertificateSet(t *testing.T) {
 	if err != nil || len(status.Certificates) != 1 || !strings.Contains(strings.Join(status.Warnings, "\n"), "set web in /etc/web/omen is not renewed") {
 		t.Errorf("%+v, %v", status, err)
 	}
-	beforeCommand, _, _ := strings.Cut(strings.Join(status.Warnings, "\n"), "omen-agent uninstall")
-	if !strings.Contains(beforeCommand, "Only if no service needs its files") {
-		t.Errorf("the warning suggests uninstall without its condition: %q", status.Warnings)
+	if strings.Contains(strings.Join(status.Warnings, "\n"), "omen-agent uninstall") {
+		t.Errorf("the warning suggests deleting every certificate: %q", status.Warnings)
 	}
 	must.OK(t, os.Remove(filepath.Join(root, "etc/keylime/certs")))
 	must.OK(t, os.RemoveAll(filepath.Join(root, "var/lib/omen-agent/keylime")))

@@ -19,7 +19,6 @@ import (
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // SinkToken describes a token that the agent has written for another program.
@@ -79,8 +78,8 @@ func (a *Agent) FillSink(ctx context.Context, sink config.Sink) (token *SinkToke
 // host's certificates, because no other program may have such a token.
 func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 	if slices.Contains(session.Policies, attest.HostPolicy(session.Host)) {
-		return errhint.Errorf("a token for other programs must not be able to request this host's certificates. Remove the policy from the role: "+
-			termsafe.Command("bao", "write", "auth/tpm/role/"+sink.Role, "host_policy=false"),
+		return errhint.Errorf("a token for other programs must not be able to request this host's certificates. "+
+			`The sink needs a role of its own: see "Roles for token sinks" in the manual`,
 			"tokens of role %s have the policy %s", sink.Role, attest.HostPolicy(session.Host))
 	}
 	owner := account.Account{UID: os.Geteuid(), GID: os.Getegid()}

@@ -116,7 +116,7 @@ func TestFillSinkWritesNoTokenOnFailure(t *testing.T) {
 		"world-writable directory": {file: filepath.Join(worldWritable, "token"), wantErr: "written by other users", hint: "owned by root", step: StepInstall},
 		"missing directory":        {file: filepath.Join(tmpfsTempDir(t), "a/b/token"), want: os.ErrNotExist, step: StepInstall},
 		"unknown owner":            {file: filepath.Join(tmpfsTempDir(t), "token"), owner: "no-such-user", wantErr: "no-such-user", hint: "[[sink]]", step: StepInstall},
-		"a role that signs":        {file: filepath.Join(tmpfsTempDir(t), "token"), policies: []string{"omen-host-spire"}, wantErr: "have the policy omen-host-spire", hint: "host_policy=false", step: StepInstall},
+		"a role that signs":        {file: filepath.Join(tmpfsTempDir(t), "token"), policies: []string{"omen-host-spire"}, wantErr: "have the policy omen-host-spire", hint: "a role of its own", step: StepInstall},
 		"refused":                  {file: filepath.Join(tmpfsTempDir(t), "token"), script: []string{"role"}, wantErr: "refused: role", step: StepLogin},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -4,6 +4,7 @@ package agent
 
 import (
 	"crypto/x509"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -86,8 +87,8 @@ func TestSystemTrustStoreFollowsProfile(t *testing.T) {
 	f.config = f.configWithTrustProfile("trust")
 	f.LoadConfig = nil
 	f.wantSystemRoots("can then pose as any website")
-	if err := f.syncSystemTrust(t.Context()); !strings.Contains(errhint.Of(err), "omen ca replace --domain NAME") {
-		t.Errorf("the error lacks the hint: %v", err)
+	if err := f.syncSystemTrust(t.Context()); !strings.Contains(fmt.Sprint(err), "can sign for any name") || strings.Contains(errhint.Of(err), "omen ca replace") {
+		t.Errorf("%v, hint %q", err, errhint.Of(err))
 	}
 
 	template := *pki.roots[1]

@@ -57,7 +57,7 @@ func (a *Agent) orphanHint() string {
 	if a.joinDocumentDigest() != "" {
 		return `Add the certificate to fleet.toml, and run "omen apply". To delete its files, then remove it from fleet.toml, and run "omen apply --prune"`
 	}
-	return `Add the certificate again. Only if no service needs its files, and the other services may be interrupted, run "omen-agent uninstall" to remove all sets and then "omen-agent renew"`
+	return "To keep it renewed, add the certificate to agent.toml again"
 }
 
 // ConflictingJobs returns a warning for each enabled job that accesses the certificates.
@@ -68,7 +68,7 @@ func (a *Agent) ConflictingJobs(ctx context.Context) (warnings []string) {
 	}
 	for _, r := range jobs {
 		if r.Active {
-			warnings = append(warnings, fmt.Sprintf("another program uses the certificates: %s. If it only reads them, add it to readers in [keylime]. If it writes them, disable it: %s", r, r.Disable))
+			warnings = append(warnings, fmt.Sprintf("another program uses the certificates: %s. If it only reads them, add it to readers in [keylime]. Only omen-agent may write them", r))
 		}
 	}
 	return warnings

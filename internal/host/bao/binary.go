@@ -50,8 +50,7 @@ func checkNoReplacementChars(data map[string]any) error {
 }
 
 func binaryValueHint(name string) string {
-	return "store the file in base64 under the key " + name + base64Suffix + ", together with the other keys of the secret: " +
-		"base64 <file> | bao kv put <path> " + name + base64Suffix + "=-"
+	return "a binary value must be in base64, under the key " + name + base64Suffix + " instead of " + name + `. See "Store a binary file" in the manual`
 }
 
 // Encode returns the values in a format that can be stored as JSON and passed back to [NewValues].

@@ -92,7 +92,7 @@ func (s *serverFixture) testCAExpiresBeforeCertificate(t *testing.T) {
 
 	request := issuer.Request{Name: "test", CommonName: "web.example", Usage: issuer.ServerAuth, TTL: 12 * time.Hour}
 	_, err := s.issue(t, "web", request)
-	if e := asError(t, err); e.Kind != KindRejected || !strings.Contains(e.Hint(), "leaf_not_after_behavior=truncate") || strings.Contains(e.Hint(), "PKI role") {
+	if e := asError(t, err); e.Kind != KindRejected || !strings.Contains(e.Hint(), "the CA expires before") || strings.Contains(e.Hint(), "PKI role") {
 		t.Errorf("%v\nhint: %s", err, e.Hint())
 	}
 	if _, err := server.admin.Logical().JSONMergePatch(t.Context(), "pki_int/issuer/default", map[string]any{"leaf_not_after_behavior": "truncate"}); err != nil {

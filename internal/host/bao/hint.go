@@ -15,13 +15,10 @@ import (
 type messageHint struct{ substring, hint string }
 
 var messageHints = []messageHint{
-	{msgBeyondCAExpiry, "the CA expires before the requested certificate would. Replace the CA: " +
-		"distribute its new root to the anchor files of all hosts first. To keep issuing certificates that expire " +
-		"together with the CA, run on its mount: bao patch <mount>/issuer/default leaf_not_after_behavior=truncate"},
-	{"no default issuer", `the PKI mount has no default issuer, so it cannot sign. To repair it, run "omen init" ` +
-		`and then "omen apply" on the operator's machine. In a manual setup, set default in <mount>/config/issuers`},
-	{"namespace is sealed", "unseal the namespace from its parent namespace: bao namespace unseal <namespace>"},
-	{"has been locked by an administrator", "unlock the namespace from its parent namespace: bao namespace unlock <namespace>"},
+	{msgBeyondCAExpiry, `the CA expires before the requested certificate would. See "The CA cannot issue certificates" in the manual`},
+	{"no default issuer", `the PKI mount has no default issuer. See "The CA cannot issue certificates" in the manual`},
+	{"namespace is sealed", "hosts cannot log in while their namespace is sealed"},
+	{"has been locked by an administrator", "hosts cannot log in while their namespace is locked"},
 	{"namespace not found", `correct namespace in [openbao]. To see the existing namespaces, run "bao namespace list"`},
 	{msgMFARequired, "hosts cannot provide a second factor. Remove the auth method, its type or this host's entity from the MFA login enforcement. " +
 		`To find the enforcement, run "bao list identity/mfa/login-enforcement"`},
@@ -120,9 +117,7 @@ func (e *Error) deniedHint() string {
 	case opReadSecret:
 		return "OpenBao did not accept the token that it has just issued, or a proxy in front of OpenBao blocked the request"
 	case opLogin:
-		return `the identity entity of this host is disabled in OpenBao. Find it with "bao write identity/lookup/entity ` +
-			`alias_name=<TPM ID> alias_mount_accessor=<accessor of the auth method>", and enable it with "bao write ` +
-			`identity/entity/id/<id> disabled=false"`
+		return `the identity entity of this host is disabled in OpenBao. An operator can see the host's state with "omen host <host>"`
 	}
 	return "check that the auth method is mounted at auth_path in this namespace, and that the plugin is installed on the " +
 		`active node. A node that started without the plugin logs "skipping plugin-based auth entry"`

@@ -22,8 +22,8 @@ func (s *serverFixture) testNamespaces(t *testing.T) {
 		wantKind Kind
 		wantHint string
 	}{
-		"closed":    {KindSealed, "bao namespace unseal"},
-		"locked":    {KindServerError, "bao namespace unlock"},
+		"closed":    {KindSealed, "namespace is sealed"},
+		"locked":    {KindServerError, "namespace is locked"},
 		"nowhere":   {KindRejected, "bao namespace list"},
 		"Überall":   {KindDenied, "auth_path"},
 		"a|b,c":     {KindDenied, "auth_path"},

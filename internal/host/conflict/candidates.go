@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"funlab.casa/omen/install/unitfile"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 func alwaysActive() bool { return true }
@@ -46,7 +45,7 @@ func (s *scanner) unitCandidates() []candidate {
 			unit := cmp.Or(enabled[name], name)
 			candidates = append(candidates, candidate{
 				name: unit, lines: s.execLines(dirOf[service], service), scheduled: service != name, depth: maxDepth,
-				isActive: func() bool { return enabled[name] != "" || s.isActive(dirOf[name], name) }, disableHint: disableCommand(dirOf[name], unit),
+				isActive: func() bool { return enabled[name] != "" || s.isActive(dirOf[name], name) },
 			})
 		}
 	}
@@ -83,13 +82,6 @@ func (s *scanner) isActive(dir, name string) bool {
 	active, err := s.Active(s.files.ctx, []string{name})
 	s.files.recordError("query systemd for", name, err)
 	return len(active) > 0
-}
-
-func disableCommand(dir, name string) string {
-	if dir == unitfile.TransientFolder {
-		return termsafe.Command("systemctl", "stop", name)
-	}
-	return termsafe.Command("systemctl", "disable", "--now", name)
 }
 
 // triggeredService returns the name of the service that a timer or path unit starts.
@@ -141,12 +133,12 @@ func (s *scanner) cronCandidates() []candidate {
 			depth = 0
 		}
 		for _, line := range s.files.readLines(crontab) {
-			candidates = append(candidates, candidate{name: line.position(), lines: []sourceLine{line}, scheduled: true, depth: depth, isActive: alwaysActive, disableHint: "remove the line from " + crontab})
+			candidates = append(candidates, candidate{name: line.position(), lines: []sourceLine{line}, scheduled: true, depth: depth, isActive: alwaysActive})
 		}
 	}
 	for _, script := range s.listFiles(cronScriptDirs) {
 		if s.files.isExecutable(script) {
-			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), scheduled: true, depth: maxDepth, isActive: alwaysActive, disableHint: termsafe.Command("chmod", "a-x", script)})
+			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), scheduled: true, depth: maxDepth, isActive: alwaysActive})
 		}
 	}
 	return candidates
@@ -172,7 +164,7 @@ func (s *scanner) scriptCandidates() []candidate {
 	var candidates []candidate
 	for _, script := range s.localScripts {
 		if path.Base(script) != "omen-agent" {
-			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), isActive: neverActive, disableHint: termsafe.Command("rm", script)})
+			candidates = append(candidates, candidate{name: script, lines: s.files.readLines(script), isActive: neverActive})
 		}
 	}
 	return candidates

@@ -28,7 +28,7 @@ type Job struct {
 	Name    string   `json:"name"`              // unit name, script path or crontab position (file:line)
 	Active  bool     `json:"active"`            // the job is enabled or currently running
 	Reason  string   `json:"reason"`            // file, line number and description of each match
-	Disable string   `json:"disable"`           // instructions for disabling the job
+	Disable string   `json:"disable"`           // a sentence that says what the job must not do
 	Remarks []string `json:"remarks,omitempty"` // additional warnings, such as a hard-coded token
 }
 

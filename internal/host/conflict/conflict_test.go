@@ -103,7 +103,7 @@ func TestFindReportsRenewalTimer(t *testing.T) {
 
 	h.symlink(testnet.LegacyTimerFile, timersWantsDir+legacyTimer)
 	job := h.findOne()
-	if !job.Active || job.Disable != "systemctl disable --now renew-keylime-certs.timer" {
+	if !job.Active || !strings.HasPrefix(job.Disable, "renew-keylime-certs.timer must not write") {
 		t.Errorf("enabled: %+v", job)
 	}
 	for _, want := range []string{testnet.LegacyScriptFile + ":8 mentions", certDir, "pki_int/issue", "contains a token (BAO_TOKEN)", "(BAO_SKIP_VERIFY)"} {
@@ -139,121 +139,120 @@ const (
 
 // findTests lists host configurations, each with at most one conflicting job.
 var findTests = map[string]struct {
-	setup       func(h fakeHost)
-	wantName    string // "" if no job should be found
-	wantActive  bool
-	wantDisable string
+	setup      func(h fakeHost)
+	wantName   string // "" if no job should be found
+	wantActive bool
 }{
 	"started and not enabled": {func(h fakeHost) {
 		h.installLegacyRenewal()
 		h.write("/etc/omen-test-active", legacyTimer, 0o644)
-	}, legacyTimer, true, "systemctl disable --now " + legacyTimer},
+	}, legacyTimer, true},
 	"masked": {func(h fakeHost) {
 		h.installLegacyRenewal()
 		h.symlink("/usr/lib/systemd/system/"+legacyTimer, timersWantsDir+legacyTimer)
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
 		h.symlink("/dev/null", testnet.LegacyTimerFile)
-	}, "renew-keylime-certs.service", false, ""},
+	}, "renew-keylime-certs.service", false},
 	"service masked": {func(h fakeHost) {
 		h.installLegacyRenewal()
 		h.symlink(testnet.LegacyTimerFile, timersWantsDir+legacyTimer)
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyServiceFile)))
 		h.symlink("/dev/null", testnet.LegacyServiceFile)
-	}, testnet.LegacyScriptFile, false, ""},
+	}, testnet.LegacyScriptFile, false},
 	"timer with Unit=": {func(h fakeHost) {
 		h.write("/usr/lib/systemd/system/a.timer", timerUnit+"Unit=b.service\n", 0o644)
 		h.write("/usr/lib/systemd/system/b.service", serviceUnit, 0o644)
 		h.write("/opt/renew", renewScript, 0o755)
 		h.symlink("../a.timer", "/usr/lib/systemd/system/timers.target.wants/a.timer")
-	}, "a.timer", true, "systemctl disable --now a.timer"},
+	}, "a.timer", true},
 	"transient": {func(h fakeHost) {
 		h.write("/run/systemd/transient/run-r1.timer", timerUnit, 0o644)
 		h.write("/run/systemd/transient/run-r1.service", serviceUnit, 0o644)
 		h.write("/opt/renew", renewScript, 0o755)
-	}, "run-r1.timer", true, "systemctl stop run-r1.timer"},
+	}, "run-r1.timer", true},
 	"instance": {func(h fakeHost) {
 		h.write("/etc/systemd/system/renew@.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/renew@.service", "[Service]\nExecStart=/opt/renew-keylime %i\n", 0o644)
 		h.write("/opt/renew-keylime", renewScript, 0o755)
 		h.symlink("/etc/systemd/system/renew@.timer", timersWantsDir+"renew@keylime.timer")
-	}, "renew@keylime.timer", true, ""},
+	}, "renew@keylime.timer", true},
 	"inline command": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/sh -c \\\n  \"cp /root/new/* "+certDir+"/\"\n", 0o644)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
-	}, "a.timer", true, ""},
+	}, "a.timer", true},
 	"a drop-in": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/true\n", 0o644)
 		h.write("/etc/systemd/system/a.service.d/x.conf", "[Service]\nExecStart=\nExecStart=-/opt/renew\n", 0o644)
 		h.write("/opt/renew", renewScript, 0o755)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
-	}, "a.timer", true, ""},
+	}, "a.timer", true},
 	"a script in a script": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", serviceUnit, 0o644)
 		h.write("/opt/renew", "#!/bin/sh\nexec /opt/really \"$@\"\n", 0o755)
 		h.write("/opt/really", renewScript, 0o755)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
-	}, "a.timer", true, ""},
+	}, "a.timer", true},
 	"another service's certificates": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", serviceUnit, 0o644)
 		h.write("/opt/renew", "#!/bin/sh\nbao write pki_int/issue/nginx common_name=www.test\n", 0o755)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
-	}, "", false, ""},
+	}, "", false},
 	"directory with the same prefix": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "0 3 * * * root cp -r /root/x /etc/keylime/certs-of-old/\n", 0o644)
-	}, "", false, ""},
+	}, "", false},
 	"a comment": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "# 0 3 * * * root /opt/renew /etc/keylime/certs\n0 3 * * * root /opt/x\n", 0o644)
 		h.write("/opt/x", "#!/bin/sh\n# not for /etc/keylime/certs\ntrue\n", 0o755)
-	}, "", false, ""},
+	}, "", false},
 	"a service that reads": {func(h fakeHost) {
 		h.write("/etc/systemd/system/keylime_verifier.service", "[Service]\nExecStart=/usr/bin/keylime_verifier\nEnvironment=KEYLIME_VERIFIER_TLS_DIR="+certDir+"\n", 0o644)
 		h.symlink("/etc/systemd/system/keylime_verifier.service", "/etc/systemd/system/multi-user.target.wants/keylime_verifier.service")
-	}, "", false, ""},
+	}, "", false},
 	"a service that renews at boot": {func(h fakeHost) {
 		h.installLegacyRenewal()
 		must.OK(h.t, os.Remove(filepath.Join(h.root, testnet.LegacyTimerFile)))
 		h.symlink(testnet.LegacyServiceFile, "/etc/systemd/system/multi-user.target.wants/renew-keylime-certs.service")
-	}, "renew-keylime-certs.service", true, "systemctl disable --now renew-keylime-certs.service"},
+	}, "renew-keylime-certs.service", true},
 	"omen-agent by a timer": {func(h fakeHost) {
 		h.write("/etc/systemd/system/a.timer", timerUnit, 0o644)
 		h.write("/etc/systemd/system/a.service", "[Service]\nExecStart=/usr/local/bin/omen-agent renew\nReadWritePaths="+certDir+"\n", 0o644)
 		h.write("/usr/local/bin/omen-agent", "#!/bin/sh\n# a wrapper\nomen /etc/keylime/certs pki_int/sign/spire.server\n", 0o755)
 		h.symlink("/etc/systemd/system/a.timer", timersWantsDir+"a.timer")
-	}, "", false, ""},
+	}, "", false},
 	"omen-agent by cron, and something else": {func(h fakeHost) {
 		h.write("/etc/crontab", "@daily root omen-agent renew; cp /root/x.crt "+certDir+"/\n", 0o644)
-	}, "/etc/crontab:1", true, ""},
+	}, "/etc/crontab:1", true},
 	"crontab": {func(h fakeHost) {
 		h.write("/etc/crontab", "SHELL=/bin/sh\nPATH=/usr/bin\n\n17 *\t* * *\troot    cd / && run-parts --report /etc/cron.hourly\n0 3 * * * root renew-keylime-certs.sh\n", 0o644)
 		h.write(testnet.LegacyScriptFile, renewScript, 0o755)
-	}, "/etc/crontab:5", true, "remove the line from /etc/crontab"},
+	}, "/etc/crontab:5", true},
 	"cron.d": {func(h fakeHost) {
 		h.write("/etc/cron.d/renew", "@daily root /opt/renew >/dev/null\n", 0o644)
 		h.write("/opt/renew", renewScript, 0o755)
-	}, "/etc/cron.d/renew:1", true, "remove the line from /etc/cron.d/renew"},
+	}, "/etc/cron.d/renew:1", true},
 	"cron.d, disabled by suffix": {func(h fakeHost) {
 		h.write("/etc/cron.d/renew.disabled", "@daily root cp /root/a "+certDir+"/\n", 0o644)
-	}, "", false, ""},
+	}, "", false},
 	"a user's crontab": {func(h fakeHost) {
 		h.write("/var/spool/cron/crontabs/root", "# m h dom mon dow command\n0 3 * * * /opt/renew\n", 0o600)
 		h.write("/opt/renew", renewScript, 0o755)
-	}, "/var/spool/cron/crontabs/root:2", true, "remove the line from /var/spool/cron/crontabs/root"},
+	}, "/var/spool/cron/crontabs/root:2", true},
 	"cron.daily": {func(h fakeHost) {
 		h.write("/etc/cron.daily/renew", renewScript, 0o755)
-	}, "/etc/cron.daily/renew", true, "chmod a-x /etc/cron.daily/renew"},
+	}, "/etc/cron.daily/renew", true},
 	"cron.weekly, not executable": {func(h fakeHost) {
 		h.write("/etc/cron.weekly/renew", renewScript, 0o644)
-	}, "", false, ""},
+	}, "", false},
 	"anacrontab": {func(h fakeHost) {
 		h.write("/etc/anacrontab", "1 5 renew cp /root/a "+certDir+"\n", 0o644)
-	}, "/etc/anacrontab:1", true, ""},
+	}, "/etc/anacrontab:1", true},
 	"writes into a generation": {func(h fakeHost) {
 		h.write("/etc/cron.d/a", "0 3 * * * root cp /root/a /var/lib/omen-agent/keylime/current/\n", 0o644)
-	}, "/etc/cron.d/a:1", true, ""},
+	}, "/etc/cron.d/a:1", true},
 }
 
 func TestFind(t *testing.T) {
@@ -268,7 +267,7 @@ func TestFind(t *testing.T) {
 				return
 			}
 			job := h.findOne()
-			if job.Name != tc.wantName || job.Active != tc.wantActive || tc.wantDisable != "" && job.Disable != tc.wantDisable {
+			if job.Name != tc.wantName || job.Active != tc.wantActive {
 				t.Errorf("got %+v", job)
 			}
 			if tc.wantActive != (rival.Refusal([]rival.Rival{job}) != nil) {

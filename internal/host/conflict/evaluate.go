@@ -34,10 +34,9 @@ type candidate struct {
 	lines []sourceLine // commands that the candidate runs
 	// scheduled is true if a timer, a path unit or cron starts the candidate. For a scheduled
 	// candidate, any mention of a certificate directory counts as a conflict.
-	scheduled   bool
-	depth       int         // levels of referenced scripts to follow
-	isActive    func() bool // reports whether the candidate is enabled or running
-	disableHint string      // instructions for disabling the candidate
+	scheduled bool
+	depth     int         // levels of referenced scripts to follow
+	isActive  func() bool // reports whether the candidate is enabled or running
 }
 
 // evaluate searches the commands of c, and the scripts that they run, for the certificate
@@ -46,7 +45,7 @@ type candidate struct {
 //   - c requests certificates, and also mentions a certificate directory or Keylime.
 //   - c is scheduled and mentions a certificate directory.
 func (s *scanner) evaluate(c candidate) (Job, bool) {
-	job := Job{Name: c.name, Disable: c.disableHint}
+	job := Job{Name: c.name, Disable: c.name + " must not write the certificates that omen-agent manages"}
 	if s.referencedPaths[c.name] {
 		return job, false // already evaluated as part of the job that runs it
 	}
@@ -63,7 +62,7 @@ func (s *scanner) evaluate(c candidate) (Job, bool) {
 			mountMatch = line.position() + " requests certificates from " + mount
 		}
 		mentionsKeylime = mentionsKeylime || strings.Contains(strings.ToLower(line.text), "keylime")
-		job.warnIfMatch(line, tokenPattern, "%s contains a token (%s), which you should revoke")
+		job.warnIfMatch(line, tokenPattern, "%s contains a token (%s)")
 		job.warnIfMatch(line, insecurePattern, "%s turns off TLS verification (%s)")
 	}
 	job.Reason = strings.Trim(dirMatch+", "+mountMatch, ", ")

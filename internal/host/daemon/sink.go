@@ -10,7 +10,6 @@ import (
 
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // TokenSource obtains OpenBao tokens for other programs. [agent.Agent] implements it.
@@ -168,6 +167,6 @@ func (s *SinkLoop) logTokenWritten(log *slog.Logger, state *sinkState, token *ag
 	log.Log(context.Background(), level, "token written", "ttl", token.TTL, "until", token.Until)
 	if state.expiry.IsZero() && time.Duration(float64(token.TTL)*refreshDeadlineFraction) < minAttemptInterval {
 		log.Warn("the token's lifetime is too short to refresh it before it expires", "ttl", token.TTL,
-			"remedy", termsafe.Command("bao", "write", "auth/tpm/role/"+state.sink.Role, "token_ttl=15m"))
+			"remedy", "the role "+state.sink.Role+" needs a longer token_ttl, such as 15m")
 	}
 }

@@ -121,7 +121,7 @@ func TestSinkTokenRefreshIsRateLimited(t *testing.T) {
 		if shortest, _ := source.intervalsFor(testSink.File); shortest < time.Minute {
 			t.Errorf("retried after %s", shortest)
 		}
-		if logCount := strings.Count(logOutput, "token_ttl=15m"); logCount != 1 {
+		if logCount := strings.Count(logOutput, "needs a longer token_ttl"); logCount != 1 {
 			t.Errorf("logged %d times:\n%s", logCount, logOutput)
 		}
 	})

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // devicePath returns the path of the TPM's device node or Unix socket. isFile is false if the TPM
@@ -56,7 +55,7 @@ func (env *checkEnv) checkDevicePermissions(path string) []Result {
 		message += ", group " + env.describeGroup(int(stat.Gid))
 	}
 	if mode&0o006 != 0 && isWorldTraversable(filepath.Dir(path)) {
-		return warningResult(path, `run "`+termsafe.Command("chmod", "o-rw", path)+`". For a device, also add a udev rule, or the next boot restores the old mode`, "%s, so every user of this host can use the TPM", message)
+		return warningResult(path, "only root and the group tss should have access. For a device, a udev rule sets the mode at each boot", "%s, so every user of this host can use the TPM", message)
 	}
 	return okResult(path, "%s", message)
 }

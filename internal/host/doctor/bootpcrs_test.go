@@ -26,7 +26,7 @@ func TestSHA1OnlyTPMLogsInWithWarning(t *testing.T) {
 		if r.Status == Problem && r.Area != AreaInstall || r.Status == Warning && strings.HasPrefix(r.Check, "tpm-") != slices.Contains([]string{"tpm-pcr-banks", "tpm-software"}, r.Check) {
 			t.Errorf("%+v", r)
 		}
-		if r.Check == "tpm-pcr-banks" && !strings.Contains(r.Hint, `"tpm2_pcrallocate sha256:all+sha1:none" and reboot`) {
+		if r.Check == "tpm-pcr-banks" && !strings.Contains(r.Hint, "the sha256 bank must be active") {
 			t.Errorf("%+v", r)
 		}
 	}

@@ -20,12 +20,12 @@ func conflictChecks() []Check {
 		{
 			Name: "rivals", Area: AreaInstall, needsRoot: true, run: checkConflictingJobs,
 			Description: "No other timer, service or cron job uses or renews the certificates.",
-			Hint:        "disable the job if it writes the certificates. If it only reads them, add it to readers in [keylime]",
+			Hint:        "only omen-agent may write the certificates. If the job only reads them, add it to readers in [keylime]",
 		},
 		{
 			Name: "static-token", Area: AreaInstall, needsRoot: true, run: checkStaticTokens,
 			Description: "No script, unit, crontab or environment file contains an OpenBao token, and `bao login` has not left one behind.",
-			Hint:        `revoke the token with "bao token revoke -accessor ACCESSOR", and then remove it from the file`,
+			Hint:        "omen-agent needs no token. Anyone who can read the file has the token's permissions",
 		},
 		{
 			Name: "spire-server", Area: AreaIssuing, needsRoot: true, run: checkSPIRE,
@@ -40,7 +40,7 @@ func checkConflictingJobs(ctx context.Context, env *checkEnv) []Result {
 	results := collectResults(found, func(r conflict.Job) []Result {
 		message := strings.Join(append([]string{r.Reason}, r.Remarks...), "; ")
 		if r.Active {
-			return warningResult(r.Name, r.Disable+"; if the job only reads the certificates, add it to readers in [keylime] instead", "%s", message)
+			return warningResult(r.Name, "", "%s", message)
 		}
 		return warningResult(r.Name, r.Disable, "disabled: %s", message)
 	})
@@ -60,7 +60,7 @@ func checkStaticTokens(ctx context.Context, env *checkEnv) []Result {
 	found, err := env.search.FindTokens(ctx)
 	results := collectResults(found, func(t conflict.StaticToken) []Result {
 		if t.Name == "" {
-			return warningResult(t.File, `run "bao token revoke -self", and then remove the file`, `contains a token that "bao login" left behind`)
+			return warningResult(t.File, "", `contains a token that "bao login" left behind`)
 		}
 		return problemResult(t.File, "", "contains a token (%s)", t.Name)
 	})

@@ -20,15 +20,13 @@ const (
 	// systemd loads systemdIMAPolicy, and stops the boot if the kernel refuses it.
 	systemdIMAPolicy = "/etc/ima/ima-policy"
 
-	imaPolicyHint = "install an IMA policy that measures only programs, and then reboot:\n" +
-		"install -D -m 0644 /usr/share/omen-agent/ima/ima-policy " + omenIMAPolicy
+	imaPolicyHint         = `the host needs an IMA policy that measures only programs. See "Measure programs" in the manual`
 	unloadedIMAPolicyHint = "reboot, if you have not done so since you installed the file. " +
 		"Under Secure Boot, the kernels of RHEL, Fedora and openSUSE refuse an unsigned policy: " +
 		`see "Sign the IMA policy" in the manual's Keylime reference. This shows whether the kernel has refused it:` + "\n" +
 		"systemctl status --no-pager omen-ima-policy.service"
-	riskyIMAPolicyHint = "let omen-ima-policy.service load the file instead. It runs a little later, but never stops the boot:\n" +
-		"mv " + systemdIMAPolicy + " " + omenIMAPolicy
-	imaHashHint = "add ima_hash=sha256 to the kernel's command line, and reboot. " +
+	riskyIMAPolicyHint = "a policy in " + omenIMAPolicy + ` is loaded a little later, but never stops the boot. See "Measure programs" in the manual`
+	imaHashHint        = "add ima_hash=sha256 to the kernel's command line, and reboot. " +
 		`If the host has boot = "signed", first add that option to its boot_options in fleet.toml. ` +
 		`With boot = "enforce", accept the new boot state afterwards`
 )
@@ -66,7 +64,7 @@ func checkIMALog(env *checkEnv, agent *install.AgentSurvey) []Result {
 	case err != nil:
 		return unreadableResult(path, err)
 	case summary.changingFile != "":
-		return warningResult("", "remove ima_policy=tcb from the kernel's command line, "+imaPolicyHint,
+		return warningResult("", "instead of ima_policy=tcb, "+imaPolicyHint,
 			"IMA measures omen-agent's changing files, such as %q, so each renewal violates a runtime policy that does not exclude them", summary.changingFile)
 	case !summary.hasPrograms:
 		return explainMissingPrograms(env)

@@ -4,9 +4,7 @@ package doctor
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -51,7 +49,7 @@ var imaCheckTests = map[string]func(*testing.T){
 
 		h.writeFile(systemdIMAPolicy[1:], "measure func=BPRM_CHECK\n", 0o644)
 		h.wantResult(check, Warning, "systemd will stop the boot")
-		runIMAHint(t, h.root, riskyIMAPolicyHint)
+		must.OK(t, os.Rename(h.root+systemdIMAPolicy, h.root+omenIMAPolicy))
 		h.wantOK(check)
 
 		h.writeFile("var/log/ima", imaLog(), 0o440)
@@ -59,21 +57,10 @@ var imaCheckTests = map[string]func(*testing.T){
 	},
 }
 
-// runIMAHint runs the command of a hint on the files below root. test/vm runs it on a real kernel.
-func runIMAHint(t *testing.T, root, hint string) {
-	t.Helper()
-	_, command, _ := strings.Cut(hint, "\n")
-	paths := strings.NewReplacer("/usr/share/omen-agent", "../../../dist", "/etc", root+"/etc")
-	if output, err := exec.CommandContext(t.Context(), "sh", "-c", paths.Replace(command)).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", command, err, output)
-	}
-}
-
-func TestIMAHintInstallsOnlyFileThatUnitLoads(t *testing.T) {
-	root := t.TempDir()
-	runIMAHint(t, root, imaPolicyHint)
-	if files := must.Get(filepath.Glob(root + "/etc/*/*"))(t); !slices.Equal(files, []string{root + omenIMAPolicy}) {
-		t.Errorf("the hint has installed %q", files)
+func TestGuideInstallsIMAPolicyThatUnitLoads(t *testing.T) {
+	guide := string(must.Get(os.ReadFile("../../../docs/keylime.md"))(t))
+	if !strings.Contains(guide, "/ima/ima-policy "+omenIMAPolicy+"\n") {
+		t.Errorf("the guide does not install %s", omenIMAPolicy)
 	}
 	unit := string(must.Get(os.ReadFile("../../../dist/systemd/omen-ima-policy.service"))(t))
 	if !strings.Contains(unit, "echo "+omenIMAPolicy+" >") {
@@ -92,14 +79,6 @@ func TestHasIMASignature(t *testing.T) {
 		if got := must.Get(hasIMASignature(path))(t); got != want {
 			t.Errorf("with the attribute %x, got %v", value, got)
 		}
-	}
-}
-
-func TestKeylimeGuideHasCommandOfIMAHint(t *testing.T) {
-	_, command, _ := strings.Cut(imaPolicyHint, "\n")
-	guide := string(must.Get(os.ReadFile("../../../docs/keylime.md"))(t))
-	if !strings.Contains(guide, "# "+command+"\n") {
-		t.Errorf("the guide lacks the command %q", command)
 	}
 }
 

@@ -155,15 +155,15 @@ func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
 		file := agentDataPath(agent.Settings)
 		_, err := os.Stat(env.hostPath(file))
 		if errors.Is(err, fs.ErrNotExist) {
-			results = append(results, warningResult(file, "restore the file from a backup. Otherwise, "+install.ReregisterHint,
+			results = append(results, warningResult(file, "restore the file from a backup, because "+install.ReregisterHint,
 				"the file is missing. At its next restart, for example during a renewal, the Keylime agent will create a new attestation key (AK), which the registrar will refuse (403)")...)
 		} else if err != nil {
 			results = append(results, unreadableResult(file, err)...)
 		}
 	}
 	uuid := agent.Settings.Get("uuid", defaultAgentUUID)
-	if uuid == defaultAgentUUID {
-		results = append(results, warningResult("uuid", `set uuid = "hash_ek" in `+agentConfPath+", restart the Keylime agent, and add it to the verifier under its new UUID",
+	if agent.Rejected != nil && uuid == defaultAgentUUID {
+		results = append(results, warningResult("uuid", "",
 			"is set to Keylime's default, %s, which only one host can register with", defaultAgentUUID)...)
 	}
 	results = resultsOr(results, okResult("", "its UUID is %q", uuid))

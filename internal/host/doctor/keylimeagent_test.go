@@ -71,7 +71,10 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 	"keylime-agent-identity": func(t *testing.T) {
 		const check = "keylime-agent-identity"
 		h := newKeylimeAgentHost(t, keylime.Agent)
+		h.wantOK(check) // the default UUID works for a single agent
+		h.writeFile("var/log/agent.log", "ERROR Failed to register agent: Registration forbidden - {}\n", 0o644)
 		h.wantResult(check, Warning, "is set to Keylime's default")
+		h.writeFile("var/log/agent.log", "", 0o644)
 		h.writeAgentConf("uuid = \"hash_ek\"\nagent_data_path = \"\"\n")
 		h.wantOK(check) // an agent that has never run has no agent_data.json
 

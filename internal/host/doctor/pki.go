@@ -37,19 +37,17 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-client-auth", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkPKIClientAuth,
 			Description: "Unless one is configured, this host cannot get a client certificate that Keylime would accept as an administrator.",
-			Hint:        `delete the role <host>.client from that mount. Then run "omen init --keylime" to create a separate CA for Keylime's client certificates`,
+			Hint:        `Keylime must trust a CA that signs only its administrators' certificates. See "A separate CA for Keylime's clients" in the manual`,
 		},
 		{
 			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchorFiles,
 			Description: "The root CAs in the anchor files are valid, and will not expire in the coming weeks.",
-			Hint: `replace the root before it expires. If Omen created it, run "omen ca replace" on the operator's machine. ` +
-				`Without fleet.toml, add the new root to the anchor file of every host, switch to the new CA, and then run "omen-agent renew" on every host`,
+			Hint:        `renewals stop when the root expires. See "The CA cannot issue certificates" in the manual`,
 		},
 		{
 			Name: "pki-ca", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCAs,
 			Description: "The CAs that issue this host's certificates will stay valid for weeks longer than a new certificate.",
-			Hint: "add the new CA's root to the anchor file of every host, and then replace the CA. Until then, OpenBao refuses certificates that would outlive the CA," +
-				" or shortens them (leaf_not_after_behavior=truncate)",
+			Hint:        `OpenBao refuses or shortens certificates that would outlive the CA. See "The CA cannot issue certificates" in the manual`,
 		},
 		{
 			Name: "pki-crl", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCRLs,
@@ -156,9 +154,9 @@ func checkPKIRole(ctx context.Context, env *checkEnv) []Result {
 		case outcome != signAllowed:
 			return problemResult(r.String(), cmp.Or(e.MessageHint(), r.inspectHint()), "the role cannot issue certificates: %s", e.Message)
 		case r.readErr == nil && !r.definition.UseCSRCommonName:
-			return problemResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "use_csr_common_name=true"), "the role cannot issue certificates: the common_name field is required")
+			return problemResult(r.String(), "this host needs a role with use_csr_common_name=true", "the role cannot issue certificates: the common_name field is required")
 		case r.readErr == nil && !r.definition.AllowsP256():
-			return problemResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "key_type=ec", "key_bits=256"),
+			return problemResult(r.String(), "this host needs a role with key_type=ec and key_bits=256",
 				"the role requires keys of type %s with %d bits, but omen-agent uses EC P-256 keys", r.definition.KeyType, r.definition.KeyBits)
 		}
 		return okResult(r.String(), "can be used")

@@ -4,8 +4,6 @@ package doctor
 
 import (
 	"context"
-
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 func checkPKINames(ctx context.Context, env *checkEnv) []Result {
@@ -31,10 +29,10 @@ func (r issuingRole) checkAllowedNames() (results []Result) {
 	}
 	switch {
 	case !role.DomainsTemplate && !role.AllowsName(commonName):
-		return append(results, problemResult(r.String(), `run "`+termsafe.Command("bao", "patch", r.rolePath(), "allow_bare_domains=true", "cn_validations=hostname")+`", and make sure that the name is in allowed_domains`,
+		return append(results, problemResult(r.String(), "this host needs a role with the name in allowed_domains, allow_bare_domains=true and cn_validations=hostname",
 			"the role refuses %s, the certificate's own name, so every renewal will fail", commonName)...)
 	case !role.UseCSRSANs:
-		return append(results, warningResult(r.String(), termsafe.Command("bao", "patch", r.rolePath(), "use_csr_sans=true"),
+		return append(results, warningResult(r.String(), "this host needs a role with use_csr_sans=true",
 			"the role ignores the names in a signing request")...)
 	case len(results) == 0:
 		return okResult(r.String(), "refuses names and addresses of other hosts")

@@ -137,7 +137,7 @@ func checkSeal(ctx context.Context, env *checkEnv) []Result {
 		active = active || !h.Standby && !h.Sealed && h.Initialized
 		switch {
 		case !h.Initialized:
-			return problemResult(h.Node.Address, `run "`+termsafe.Command("bao", "operator", "init", "-address="+h.Node.Address)+`" once for the whole cluster`, "not initialized")
+			return problemResult(h.Node.Address, "check that the node's storage is mounted, and that the node has joined its cluster", "not initialized")
 		case h.Sealed:
 			return problemResult(h.Node.Address, `run "`+termsafe.Command("bao", "operator", "unseal", "-address="+h.Node.Address)+`" once for each key share. The installed certificates stay in use meanwhile`, "sealed")
 		case h.Standby:

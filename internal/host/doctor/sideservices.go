@@ -84,7 +84,7 @@ func (env *checkEnv) checkSinkPath(sink config.Sink) []Result {
 func (env *checkEnv) checkParentDir(file string, inMemory bool, reader string) []Result {
 	dir := path.Dir(file)
 	if err := rundir.Check(env.hostPath("/"), dir, inMemory); err != nil {
-		return problemResult(file, cmp.Or(errhint.Of(err), termsafe.Command("mkdir", "-p", "-m", "0711", dir)), "%v", err)
+		return problemResult(file, cmp.Or(errhint.Of(err), "check the path, and that the file system of "+dir+" is mounted"), "%v", err)
 	}
 	if _, err := os.Stat(env.hostPath(dir)); err == nil && reader != "" && !isWorldTraversable(env.hostPath(dir)) {
 		return warningResult(file, "allow all users to enter "+dir+" and its parent directories", "%s cannot enter the directory", reader)
@@ -131,7 +131,7 @@ func checkSecretStatus(s secrets.Status) []Result {
 	case s.State == report.SecretFailed:
 		return problemResult(s.Name, failures[len(failures)-1].Hint, "%s", failures[len(failures)-1].Message)
 	case s.Refused && strings.HasSuffix(s.Missing, string(attest.RuleHostDisabled)):
-		return problemResult(s.Name, `if this host is disabled or quarantined, run "omen enable HOST" on the operator's machine. If it was removed, enrol it again`, "%s", s.AbsenceReason())
+		return problemResult(s.Name, `this host is disabled, quarantined or removed. An operator can see when and why with "omen host HOST"`, "%s", s.AbsenceReason())
 	case s.Refused, s.Sealed:
 		return problemResult(s.Name, "", "%s", s.AbsenceReason())
 	case len(failures) > 0:

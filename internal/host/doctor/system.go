@@ -38,7 +38,7 @@ func systemChecks() []Check {
 		{
 			Name: "memory", Area: AreaInstall, run: checkMemory,
 			Description: "Unsealed keys are stored on an in-memory file system, and the host has no swap.",
-			Hint:        `mount a tmpfs on /run. Encrypt the swap, or turn it off with "swapoff -a"`,
+			Hint:        "keys stay off the disk only if /run is a tmpfs, and any swap is encrypted",
 		},
 		{
 			Name: "state-folder", Area: AreaInstall, run: checkStateDir,

@@ -31,7 +31,7 @@ func checkTextfileSetup(ctx context.Context, env *checkEnv) []Result {
 	handle, err := safefs.OpenNoSymlinks(env.hostPath(dir))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return warningResult(dir, "install prometheus-node-exporter, or run: "+termsafe.Command("mkdir", "-p", dir), "the directory does not exist, so no metrics are written")
+		return warningResult(dir, "check textfile in [metrics], and that node_exporter is installed", "the directory does not exist, so no metrics are written")
 	case errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR):
 		return warningResult(dir, `set textfile to the path without symlinks that "realpath `+dir+`" prints, and then run: `+reloadAndRestartCommand, "omen-agent does not follow the symlink in this path, so no metrics are written")
 	case err != nil:

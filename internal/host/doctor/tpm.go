@@ -69,7 +69,7 @@ func tpmChecks() []Check {
 		{
 			Name: "tpm-firmware", Area: AreaTPM, dependsOn: needs, run: checkFirmware,
 			Description: "The TPM does not run Infineon firmware that generates weak RSA keys (ROCA, CVE-2017-15361). The check also shows the vendor and firmware version.",
-			Hint:        "update the TPM's firmware by following the vendor's instructions, clear the TPM, and enrol the host again. Until then, choose another endorsement key with ek in [tpm]",
+			Hint:        "choose an elliptic-curve endorsement key with ek in [tpm]. The vendor's firmware update can destroy every key in the TPM, including disk keys",
 		},
 		{
 			Name: "tpm-software", Area: AreaTPM, dependsOn: needs, run: checkSoftwareTPM,
@@ -80,7 +80,7 @@ func tpmChecks() []Check {
 			Name: "tpm-lockout", Area: AreaTPM, dependsOn: needs, run: checkLockout,
 			Description: "The TPM's dictionary-attack counter shows no wrong passwords or power cuts. A lockout stops Keylime's attestation, but does not affect the keys of omen-agent.",
 			Hint: `power cuts count as failed attempts, and a lockout stops Keylime's attestation. If there was no power cut, find the program that sends a wrong PIN or password. ` +
-				`Wait for the counter to drop. If the TPM has no lockout password, you can instead run "tpm2_dictionarylockout --clear-lockout"`,
+				`The counter drops by itself while the TPM has power`,
 		},
 		{
 			Name: "tpm-authorisation", Area: AreaTPM, dependsOn: needs, run: checkHierarchyAuth,
@@ -90,7 +90,7 @@ func tpmChecks() []Check {
 		{
 			Name: "tpm-handles", Area: AreaTPM, dependsOn: needs, run: checkHandles,
 			Description: "The TPM has room for another object, session and persistent key.",
-			Hint:        `set device = "/dev/tpmrm0" in [tpm]. Alternatively, remove what other programs left behind with "tpm2_flushcontext -t" (objects), "tpm2_flushcontext -l" (sessions) or tpm2_evictcontrol (persistent keys)`,
+			Hint:        `set device = "/dev/tpmrm0" in [tpm]. That does not help if the persistent keys of other programs fill the TPM`,
 		},
 		{
 			Name: "tpm-pcr-banks", Area: AreaTPM, dependsOn: needs, run: checkBanks,

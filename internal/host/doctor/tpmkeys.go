@@ -37,7 +37,7 @@ func keyChecks() []Check {
 		{
 			Name: "tpm-attestation-key", Area: AreaTPM, dependsOn: needs, run: checkAttestationKey,
 			Description: "Handle `0x81010020` holds the attestation key (AK) of omen-agent, or is free.",
-			Hint:        "move the other key to a different handle with tpm2_evictcontrol. Until then, each login recreates the attestation key, which works but is slower",
+			Hint:        "while another program's key has that handle, each login recreates the attestation key, which works but is slower",
 		},
 		{
 			Name: "tpm-storage-root", Area: AreaTPM, dependsOn: needs, run: checkStorageRoot,

@@ -57,7 +57,7 @@ func (e *ManualConfigError) Hint() string {
 	if e.HasJoined {
 		return "undo the hand edits to OpenBao's addresses, role, mounts and CA files in agent.toml. To see them as a diff, run the join command on the host"
 	}
-	return `to switch this host from its manual setup, run "omen-agent uninstall", move agent.toml away, and run the same command again`
+	return `this host was set up by hand. See "If agent.toml already exists" in the manual`
 }
 
 // makePlan fetches and validates the join document, and computes the new agent.toml. It writes
@@ -106,7 +106,7 @@ func (j *Join) checkTrustArgument(d *joindoc.Document) error {
 	if !slices.Contains(j.Command.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.HasDNSConstraints) {
 		return nil
 	}
-	return errhint.Errorf("ask the operator to limit the CA to your domains. To accept the risk instead, pass "+program.TrustAnyName+" in place of "+program.Trust,
+	return errhint.Errorf(`see "Limit the root to your domains" in the manual. To accept the risk, pass `+program.TrustAnyName+" in place of "+program.Trust,
 		"trust: the root CA of this fleet can sign for any name, and %s", program.AnyNameWarning)
 }
 

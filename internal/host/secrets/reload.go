@@ -107,7 +107,7 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 		err = m.runServiceAction(ctx, secret, svc, p)
 	}
 	if err != nil && p.DroppedKeys != "" {
-		return errhint.Errorf(`"bao kv put" replaces all keys of a secret. If the service needs the dropped keys, restore them with "bao kv rollback", and change single keys with "bao kv patch"`,
+		return errhint.Errorf(`the service may need the dropped keys. See "Restore an earlier value" in the manual`,
 			"the new value no longer has %s: %w", p.DroppedKeys, err)
 	}
 	if err != nil {

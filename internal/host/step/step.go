@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
@@ -42,14 +43,26 @@ type Error struct {
 
 // Error returns a message with the step, the certificate and the cause.
 func (e *Error) Error() string {
-	prefix := string(e.Step)
-	if e.Certificate != "" {
-		prefix += " " + e.Certificate
-	}
+	message := e.prefix() + fmt.Sprint(e.Err)
 	if e.RolledBack {
-		return fmt.Sprintf("%s: %v (rolled back to the previous certificates)", prefix, e.Err)
+		message += " (rolled back to the previous certificates)"
 	}
-	return fmt.Sprintf("%s: %v", prefix, e.Err)
+	return message
+}
+
+// prefix names the step and the certificate, unless the cause begins with a job for that certificate's unit,
+// as "reload nginx.service: job failed" does.
+func (e *Error) prefix() string {
+	if e.Certificate == "" {
+		return string(e.Step) + ": "
+	}
+	job, _, _ := strings.Cut(fmt.Sprint(e.Err), ": ")
+	_, unit, _ := strings.Cut(job, " ")
+	isOwnUnit := strings.HasPrefix(unit, e.Certificate) && strings.HasSuffix(unit, ".service")
+	if e.Step == Reload && isOwnUnit {
+		return ""
+	}
+	return string(e.Step) + " " + e.Certificate + ": "
 }
 
 // Unwrap returns the underlying error.

@@ -3,12 +3,14 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Enable plans to undo [Quarantine] for host names or patterns, and also returns the hosts that are
@@ -25,7 +27,8 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 	for _, name := range names {
 		identities := enableIdentities(p, name)
 		child := bao.Child()
-		if child.Host(name).IsBlocked() {
+		if h := child.Host(name); h.IsBlocked() {
+			p.Warnf("%s. Enable it only if you trust the machine again", describeBlock(h))
 			blocked = append(blocked, name)
 		} else if !slices.Contains(args, name) {
 			if err := child.Err(); err != nil {
@@ -48,6 +51,16 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 		bao.Fail(snapshot.HostNotFound(names...))
 	}
 	return p, blocked
+}
+
+// describeBlock says when and why a host was blocked, as far as OpenBao has recorded that.
+func describeBlock(h openbao.Host) string {
+	change := h.StateChange
+	if change == nil {
+		return fmt.Sprintf("%s is %s, and OpenBao has no record of when or why", h.Name, h.State)
+	}
+	reason := cmp.Or(change.Reason, "an operator's decision, with no recorded reason")
+	return fmt.Sprintf("%s was %s at %s by %s (%s)", h.Name, h.State, termsafe.Time(change.At), change.By, reason)
 }
 
 // openViolations returns the reason for each host's violation. It adds a note if it cannot read them.

@@ -94,7 +94,7 @@ func Remove(bao *openbao.Client, names ...string) *plan.Plan {
 func removeHost(p *plan.Plan, h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
 	for _, r := range roles {
 		if p.Bao.IsOtherClientsRole(r) {
-			p.Notef("%s stays, because omen did not create it. If only %s used it, delete it: %s", r.Path(), h.Name, openbao.Delete(r.Path()))
+			p.Notef("%s stays, because omen did not create it", r.Path())
 			continue
 		}
 		p.Add("stop issuing "+r.Program()+" certificates to "+h.Name+" from "+r.Mount, openbao.Delete(r.Path()))

@@ -189,7 +189,7 @@ func signingPrefixes(ca *openbao.CA) []string {
 func (a *auditor) checkACME() {
 	for _, mount := range a.bao.PKIMounts {
 		if a.bao.Read(mount + "/config/acme")["enabled"] == true {
-			a.addFinding(KindNames, "if you do not need ACME, turn it off: "+termsafe.Command("bao", "write", mount+"/config/acme", "enabled=false"),
+			a.addFinding(KindNames, "the roles that ACME clients may use must not allow the names of your hosts",
 				"ACME is enabled in %s, so any machine that controls a DNS name can get a certificate for it without a TPM", mount)
 		}
 	}
@@ -199,8 +199,8 @@ func (a *auditor) checkACME() {
 func (a *auditor) checkBroadRoles() {
 	for _, r := range a.roles {
 		if grants := r.BroadGrants(); len(grants) > 0 && a.isHost[r.Host()] {
-			a.addFinding(KindBroadRole, `list the exact names in fleet.toml, then run "omen apply". If the role belongs to no profile in that file, restrict it by hand `+
-				"or delete it: "+openbao.Delete(r.Path()).String(), "%s signs %s", r.Path(), strings.Join(grants, ", and "))
+			a.addFinding(KindBroadRole, `list the exact names in fleet.toml, then run "omen apply". If the role belongs to no profile in that file, it must allow only the names that its clients need`,
+				"%s signs %s", r.Path(), strings.Join(grants, ", and "))
 		}
 	}
 }
@@ -213,7 +213,7 @@ func (a *auditor) checkIdentities() {
 				if idx := slices.IndexFunc(a.hosts, func(h openbao.Host) bool { return a.bao.IsAliasOf(other, h) }); idx >= 0 {
 					other.Name = "the host " + a.hosts[idx].Name
 				}
-				a.addFinding(KindIdentity, "separate the two identities: "+openbao.Delete(other.Path()).String(),
+				a.addFinding(KindIdentity, `a host needs an identity of its own. To see its aliases and policies, run: `+termsafe.Command("bao", "read", e.Path()),
 					"%s shares its identity with %s of %s, so each has the permissions of both", h.Name, other.Name, strings.Trim(other.MountPath, "/"))
 			}
 		}
@@ -227,7 +227,7 @@ func (a *auditor) checkCAs(now time.Time) {
 		for _, ca := range a.bao.Chain(mount, "default") {
 			if alarm.CALevel(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
 				seen = append(seen, ca)
-				a.addFinding(KindCA, "replace the CA before it expires: omen ca replace",
+				a.addFinding(KindCA, `the mount cannot issue certificates after that. If it is the fleet's mount, see "The CA cannot issue certificates" in the manual`,
 					"%s, the CA of %s, expires at %s", ca.Subject, mount, termsafe.Time(ca.NotAfter))
 			}
 		}

@@ -61,7 +61,11 @@ func (a *auditor) checkNodes(mount openbao.Mount) openbao.Nodes {
 	}
 	a.result.Notes = append(a.result.Notes, nodes.UncheckedNotes()...)
 	a.checkChecksum(mount, nodes)
-	for _, n := range nodes.MissingPlugin(bao.AuthPath, "", 0) {
+	missing, err := nodes.MissingPlugin(bao.AuthPath, "", 0)
+	if err != nil {
+		a.note("cannot check whether all nodes have the plugin: " + err.Error())
+	}
+	for _, n := range missing {
 		a.addFinding(KindPlugin, pluginNotRunningHint, "%s cannot run the plugin, so no host can log in while it is the active node", n.Address)
 	}
 	return nodes

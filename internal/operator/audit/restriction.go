@@ -11,7 +11,6 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // defaultPolicyPaths are the beginnings of the paths in OpenBao's own policy "default". They concern
@@ -84,7 +83,7 @@ func (a *auditor) checkDefaultPolicy(role string) {
 		return slices.ContainsFunc(defaultPolicyPaths, func(prefix string) bool { return strings.HasPrefix(r.Path, prefix) })
 	})
 	if len(paths) > 0 {
-		a.addFinding(KindRestriction, "take that policy from the hosts: "+termsafe.Command("bao", "write", a.bao.AuthPath+"/role/"+role, "token_no_default_policy=true"),
+		a.addFinding(KindRestriction, "hosts get that policy because "+a.bao.AuthPath+"/role/"+role+" lacks token_no_default_policy",
 			"restricted hosts keep the policy default, which allows %s", strings.Join(paths, ", "))
 	}
 }

@@ -206,7 +206,7 @@ func (a *auditor) checkNonHostPolicies() {
 		case rules.AllowsWrite(a.bao.HostPath("any")) && slices.ContainsFunc(a.bao.PKIMounts, writesRoles):
 			a.result.Notes = append(a.result.Notes, "the policy "+name+" is an administrator's policy: it can change hosts and PKI roles")
 		default:
-			a.addFinding(KindNames, "remove that path from the policy, or take the policy away from users who do not need it",
+			a.addFinding(KindNames, "the policy should reach only a PKI role that is limited to its own clients' names. Removing the path would end their renewals",
 				"the policy %s can get certificates with the names of %s", name, found)
 		}
 	}

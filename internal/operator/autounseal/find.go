@@ -142,7 +142,7 @@ func listenerCAs(bao *openbao.Client) (bundle string) {
 func (s sealStatus) validate() error {
 	switch {
 	case !s.Initialized:
-		return errhint.Errorf(`initialize it with "bao operator init", or join it to its cluster`, "OpenBao is not initialized")
+		return errhint.Errorf(openbao.UninitializedHint, "OpenBao is not initialized")
 	case strings.HasPrefix(s.Storage, "inmem"):
 		return errors.New("OpenBao keeps its data in memory (storage inmem), and loses it at every restart")
 	case s.Threshold < 1 || s.Threshold > 255:

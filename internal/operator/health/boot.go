@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -51,7 +52,7 @@ func (c *checker) checkBootPolicy(h *host) {
 	plan := planner.PlanBoot(path, wanted, h.Host.Host, nil)
 	if plan.Obstacle == "" {
 		if len(plan.Changes) > 0 && c.File.Find(h.Name) == wanted {
-			c.add(Warning, StepLogin, h.Name, "The host's boot policy differs from %s.", c.File.File).withCommand(applyCommand)
+			c.add(Warning, StepLogin, h.Name, "The host's boot policy differs from %s.", c.File.File).withCommand(runline.Apply())
 		}
 		return
 	}
@@ -61,7 +62,7 @@ func (c *checker) checkBootPolicy(h *host) {
 		}
 	}
 	if len(plan.Changes) > 0 && (plan.Obstacle == "" || plan.NeedsLogin) {
-		c.add(Problem, StepLogin, h.Name, "boot = %q is not enforced: the host's boot has not been recorded yet.", wanted.Boot).withCommand(applyCommand)
+		c.add(Problem, StepLogin, h.Name, "boot = %q is not enforced: the host's boot has not been recorded yet.", wanted.Boot).withCommand(runline.Apply())
 		return
 	}
 	c.add(Problem, StepLogin, h.Name, "boot = %q is not enforced: %s.", wanted.Boot, plan.Obstacle).withHint(capitalize(plan.Hint) + ".")
@@ -83,21 +84,21 @@ func (c *checker) checkBootExemptions(h *host) {
 // explainBootRefusal adds the reasons and the advice to the finding about a refused boot. Findings
 // are sent as alerts, so they must not contain kernel options.
 func (c *checker) explainBootRefusal(h *host, f *Finding) {
-	advice := h.AdviseOnBoot(c.AuthPath, c.Boots[h.Name].Value)
+	advice := h.AdviseOnBoot(c.Boots[h.Name].Value)
 	if len(advice.Reasons) > 0 {
 		f.Message += " Reason: " + strings.Join(advice.Reasons, "; ") + "."
 	}
 	lines := []string{
 		"If you did not expect its boot state to change, quarantine the host: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke"),
-		"Otherwise, " + cmp.Or(advice.Hint, "accept the new state") + ". This finding clears at the host's next login.",
+		"Otherwise, " + cmp.Or(advice.Hint, `accept the new state with "`+advice.Command+`"`) + ". This finding clears at the host's next login.",
 	}
 	if advice.HasOptions {
-		lines = append(lines, "The changed options are in the output of: "+termsafe.Command("omen", "host", h.Name))
+		lines = append(lines, `The changed options are in the output of "omen host".`)
 	} else if len(advice.Settings) > 0 {
-		lines = append(lines, "Instead of running the command, you can set this in fleet.toml and apply it:")
+		lines = append(lines, "Instead of promoting the boot, you can set this in fleet.toml and apply it:")
 		lines = append(lines, advice.Settings...)
 	}
-	f.withHint(strings.Join(lines, "\n")).withCommand(advice.Command)
+	f.withHint(strings.Join(lines, "\n")).withCommand(runline.ShowHost(h.Name))
 }
 
 func (c *checker) bootsOf(h *host) []*openbao.BootVerdict {

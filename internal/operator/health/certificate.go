@@ -7,6 +7,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
 )
@@ -14,7 +15,7 @@ import (
 // checkCertificates checks the certificate that the host has installed for each of its PKI roles.
 func (c *checker) checkCertificates(h *host) {
 	if h.joinDoc == nil && h.ReportsWithoutRoles() {
-		c.add(Problem, StepSign, h.Name, "The host reports certificates, but has no PKI role that this token can see.").withCommand(applyCommand)
+		c.add(Problem, StepSign, h.Name, "The host reports certificates, but has no PKI role that this token can see.").withCommand(runline.Apply())
 	}
 	_, renewalFails := h.LastReport().Alarm(alarm.KindRenewal)
 	for _, cert := range h.Certificates {
@@ -29,7 +30,7 @@ func (c *checker) checkCertificates(h *host) {
 			c.addCondition(h, cert, code)
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
-			c.add(Problem, StepInstall, h.Name, "A newer certificate for %s was issued, but not installed.", cert.Name).withHostCommand(renewCommand)
+			c.add(Problem, StepInstall, h.Name, "A newer certificate for %s was issued, but not installed.", cert.Name).withHostCommand(runline.AgentRenew())
 		}
 		if h.joinDoc != nil && cert.Installed != nil && c.isManaged(h, cert) {
 			c.compareWithRole(h, cert)
@@ -53,20 +54,20 @@ func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code conditi
 	switch code {
 	case condition.Revoked:
 		c.add(Problem, StepInstall, h.Name, "The installed certificate for %s is revoked.", cert.Name).
-			withHint("The host replaces it at its next check-in, or you can renew now.").withHostCommand(renewCommand)
+			withHint("The host replaces it at its next check-in, or you can renew now.").withHostCommand(runline.AgentRenew())
 	case condition.Unrecorded:
 		c.restoreEvidence = append(c.restoreEvidence, h)
-		c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(applyCommand)
+		c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(runline.Apply())
 	case condition.Missing:
-		c.add(Problem, StepInstall, h.Name, "%s has no valid certificate for the names in %s.", cert.Name, cert.Role).withCommand(applyCommand)
+		c.add(Problem, StepInstall, h.Name, "%s has no valid certificate for the names in %s.", cert.Name, cert.Role).withCommand(runline.Apply())
 	case condition.Expired:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.FormatDuration(-remaining)).withHostCommand(renewCommand)
+		c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.FormatDuration(-remaining)).withHostCommand(runline.AgentRenew())
 	case condition.Expiring:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(renewCommand)
+		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(runline.AgentRenew())
 	case condition.Stopped:
 		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s on %s is %s.", cert.Name, h.Name, cert.Observed.Label()).isNote = true
 	default:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).withHint(statusHint).withHostCommand(statusCommand)
+		c.add(Problem, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
 	}
 }
 
@@ -77,13 +78,13 @@ func (c *checker) compareWithRole(h *host, cert *snapshot.Certificate) {
 	for _, found := range condition.OfContent(*cert.Installed, wanted) {
 		switch names := strings.Join(found.Names, ", "); found.Code {
 		case condition.NamesMissing:
-			c.add(Warning, StepInstall, h.Name, "The certificate for %s lacks %s, which %s lists.", cert.Name, names, cert.Role).withCommand(applyCommand)
+			c.add(Warning, StepInstall, h.Name, "The certificate for %s lacks %s, which %s lists.", cert.Name, names, cert.Role).withCommand(runline.Apply())
 		case condition.NamesExtra:
 			c.add(Warning, StepInstall, h.Name, "The certificate for %s will lose %s at its next renewal, because %s no longer allows that.",
-				cert.Name, names, cert.Role).withCommand(applyCommand)
+				cert.Name, names, cert.Role).withCommand(runline.Apply())
 		default:
 			c.add(Warning, StepInstall, h.Name, "The certificate for %s is valid for %s, but the lifetime in %s is %s.",
-				cert.Name, alarm.FormatDuration(cert.Installed.Lifetime), cert.Role, fleet.FormatLifetime(wanted.Lifetime)).withHint(condition.LifetimeHint).withCommand(applyCommand)
+				cert.Name, alarm.FormatDuration(cert.Installed.Lifetime), cert.Role, fleet.FormatLifetime(wanted.Lifetime)).withHint(condition.LifetimeHint).withCommand(runline.Apply())
 		}
 	}
 }

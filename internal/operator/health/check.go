@@ -11,21 +11,11 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
-)
-
-// Commands that several findings recommend.
-const (
-	initCommand   = "omen init"
-	applyCommand  = "omen apply"
-	renewCommand  = "omen-agent renew"
-	reportCommand = "omen-agent report"
-	statusCommand = "omen-agent status"
-	fetchCommand  = "omen-agent secrets"
 )
 
 // Assess applies all rules to a snapshot. file is the fleet file that the snapshot was read with, or nil.
@@ -34,11 +24,12 @@ func Assess(s *snapshot.Snapshot, file *fleet.Fleet) *Report {
 	switch {
 	case s.NoAuthMethod:
 		c.addGlobalFinding(Problem, StepLogin, nil, "The auth method of type tpm is not mounted, or this token cannot see it.").
-			withHint("Check BAO_NAMESPACE and the token. If the mount was deleted, create it again, with --virtual-roots if you have virtual machines.").withCommand(initCommand)
+			withHint("Check BAO_NAMESPACE and the token. " +
+				`If OpenBao is new, or the mount was deleted, run "omen init" with your fleet's --pki and --virtual-roots.`).withCommand(runline.Read("sys/auth"))
 	case s.PluginNotLoaded:
 		c.checkNodes() // check nodes first: they may explain the error
 		c.addGlobalFinding(Problem, StepLogin, nil, "The plugin of %s is not loaded, so no host can log in.", s.AuthPath).
-			withHint("Check OpenBao's log for the cause. Run this command on a node that has the plugin's package.").withCommand(initCommand)
+			withHint("Check OpenBao's log for the cause. The repair needs a node that has the plugin's package.").withCommand(runline.Init())
 	default:
 		c.checkAll()
 	}
@@ -46,6 +37,8 @@ func Assess(s *snapshot.Snapshot, file *fleet.Fleet) *Report {
 		c.checkMissingHosts()
 	}
 	c.preferRenewalOverSSH()
+	c.withholdRiskyInit()
+	c.explainUnlistedHosts()
 	r := newReport(hostNames(c.hosts), c.findings)
 	r.Boot = c.bootCoverage()
 	return r
@@ -54,18 +47,14 @@ func Assess(s *snapshot.Snapshot, file *fleet.Fleet) *Report {
 // preferRenewalOverSSH replaces the command that renews on a host, if the fleet file lets omen connect to it.
 func (c *checker) preferRenewalOverSSH() {
 	for _, f := range c.findings {
-		if f.Command != renewCommand {
+		if f.Command != runline.AgentRenew().String() {
 			continue
 		}
 		if entry := c.File.Find(f.Host); entry != nil && entry.MayConnect() {
-			f.Command = remoteRenewCommand(f.Host)
+			f.withCommand(runline.Renew(f.Host))
 			f.OnHost = false
 		}
 	}
-}
-
-func remoteRenewCommand(hosts ...string) string {
-	return termsafe.Command(append([]string{"omen", "renew"}, hosts...)...)
 }
 
 // checker holds what the rules derive from a snapshot, and the findings so far.
@@ -146,7 +135,8 @@ func (c *checker) groupHosts() {
 		}
 	}
 	if c.current.Digest == "" {
-		c.addGlobalFinding(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").withCommand(initCommand)
+		c.addGlobalFinding(NotChecked, StepConnect, c.hosts, "OpenBao has no current join document, so the fleet's addresses and CAs are not known.").
+			withHint(`To store a join document, run "omen init" with your fleet's --pki.`).withCommand(runline.ShowMounts())
 	}
 }
 
@@ -158,7 +148,7 @@ func (c *checker) isReadable(step Step, hosts []*host, subject string, err error
 		return true
 	case openbao.IsDenied(err):
 		c.addGlobalFinding(NotChecked, step, hosts, "This token may not read %s: %v.", subject, err).
-			withHint("Use a token with the policy omen-status. This command prints the policy.").withCommand("omen init --policies")
+			withHint("Use a token with the policy omen-status. This command prints the policy.").withCommand(runline.ShowPolicies())
 	default:
 		c.addGlobalFinding(NotChecked, step, hosts, "Cannot read %s: %v.", subject, err).withHint(capitalize(errhint.Of(err)))
 	}

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -29,12 +30,12 @@ const (
 func (c *checker) checkHost(h *host) {
 	state := condition.OfRecord(h.Host.Host)
 	if state == condition.Blocked {
-		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint(h.enableHint()).withCommand(termsafe.Command("omen", "enable", h.Name))
+		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint(h.enableHint()).withCommand(runline.ShowHost(h.Name))
 		return
 	}
 	if len(h.Roles) == 0 && h.joinDoc == nil { // checkRecord names the role that a joined host lacks
 		c.add(Problem, StepLogin, h.Name, "%s lists no login role.", c.HostPath(h.Name)).
-			withHint("Without a fleet file, assign a role: " + termsafe.Command("bao", "write", c.HostPath(h.Name), "roles=ROLE")).withCommand(applyCommand)
+			withHint(`Without a fleet file, see "Enrol a host by its TPM ID" in the manual.`).withCommand(runline.Apply())
 	}
 	c.checkLoginKey(h)
 	if state == condition.NeverLoggedIn {
@@ -58,13 +59,14 @@ func (c *checker) checkHost(h *host) {
 
 // enableHint returns the steps to take before enabling a blocked host.
 func (h *host) enableHint() string {
+	enable := "Only if you know why it was blocked, and trust it again, let it log in: " + termsafe.Command("omen", "enable", h.Name)
 	switch {
 	case h.Keylime != nil && h.Keylime.State == keylimestate.Failing:
-		return keylimestatus.RepairViolationHint + "To let it log in again, enable it."
+		return keylimestatus.RepairViolationHint + enable
 	case h.StateChange != nil && h.StateChange.Reason != "":
-		return "Repair the host first, and check that Keylime attests it, or it will be quarantined again. To let it log in again, enable it."
+		return "Repair the host first, and check that Keylime attests it, or it will be quarantined again. " + enable
 	}
-	return "To let it log in again, enable it."
+	return enable
 }
 
 // checkRefusal adds a finding if the host's last login was rejected.
@@ -85,7 +87,7 @@ func (c *checker) checkRefusal(h *host) {
 	case attest.RuleClone, attest.RuleTPMTaken, attest.RuleEKCertificate:
 		f.withHint(capitalize(strings.Join(h.RefusalHints(c.AuthPath), "\n")))
 	default:
-		f.withHint(renewHint).withHostCommand(renewCommand)
+		f.withHint(renewHint).withHostCommand(runline.AgentRenew())
 	}
 }
 
@@ -97,20 +99,20 @@ func (c *checker) checkDocument(h *host) {
 	switch {
 	case h.Report == nil:
 		c.add(NotChecked, StepInstall, h.Name, "The host has sent no report, so its roots and installed certificates are not known.").
-			withHint("If omen-agent is v0.2 or older, upgrade it. Then apply the fleet file, which allows the host to report.").withCommand(applyCommand)
+			withHint("If omen-agent is v0.2 or older, upgrade it. Then apply the fleet file, which allows the host to report.").withCommand(runline.Apply())
 	case h.Report.Document == "":
 		c.add(NotChecked, StepConnect, h.Name, "The host was set up by hand, so the addresses, CAs and roles in its agent.toml are not known.").
-			withHint("Check them on the host.").withHostCommand("omen-agent doctor")
+			withHint("Check them on the host.").withHostCommand(runline.AgentDoctor())
 	case c.current.Digest == "": // groupHosts reports this for the whole fleet
 	case h.joinDoc == nil:
-		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").withCommand(applyCommand)
+		c.add(Warning, StepConnect, h.Name, "The host joined with a join document that OpenBao does not have. Was OpenBao restored from a backup?").withCommand(runline.Apply())
 	default:
 		for _, found := range condition.OfListenerCAs(h.joinDoc, &c.current.Document) {
 			name := found.CA.Subject.CommonName
 			if found.Code == condition.ListenerCAExtra {
-				c.add(Problem, StepConnect, h.Name, "The host still trusts the withdrawn listener CA %q.", name).withCommand(applyCommand)
+				c.add(Problem, StepConnect, h.Name, "The host still trusts the withdrawn listener CA %q.", name).withCommand(runline.Apply())
 			} else {
-				c.add(Warning, StepConnect, h.Name, "The host has not received the listener CA %q. Do not switch the listener to that CA yet.", name).withCommand(applyCommand)
+				c.add(Warning, StepConnect, h.Name, "The host has not received the listener CA %q. Do not switch the listener to that CA yet.", name).withCommand(runline.Apply())
 			}
 		}
 	}
@@ -118,7 +120,7 @@ func (c *checker) checkDocument(h *host) {
 
 func (c *checker) checkRecord(h *host) {
 	if !slices.Contains(h.Roles, h.joinDoc.Role) {
-		c.add(Problem, StepLogin, h.Name, "%s does not list the login role %s.", c.HostPath(h.Name), h.joinDoc.Role).withCommand(applyCommand)
+		c.add(Problem, StepLogin, h.Name, "%s does not list the login role %s.", c.HostPath(h.Name), h.joinDoc.Role).withCommand(runline.Apply())
 	}
 }
 
@@ -134,11 +136,11 @@ func (c *checker) checkRoots(h *host) {
 		}
 		switch state {
 		case planner.RootsBehind:
-			c.add(Problem, StepInstall, h.Name, "The host does not trust the root %q, under which %s issues certificates.", root.Subject.CommonName, mount).withCommand(applyCommand)
+			c.add(Problem, StepInstall, h.Name, "The host does not trust the root %q, under which %s issues certificates.", root.Subject.CommonName, mount).withCommand(runline.Apply())
 		case planner.RootsAhead:
 			c.restoreEvidence = append(c.restoreEvidence, h)
 			c.add(Problem, StepInstall, h.Name, "The host has retired the root %q, under which %s issues certificates. Was OpenBao restored from a backup?", root.Subject.CommonName, mount).
-				withHint("Trust the fleet's roots again only if none of their keys was stolen.").withCommand(planner.TrustRootCommand(&c.current.Document))
+				withHint("Only if none of their keys was stolen, trust the fleet's roots again: " + planner.TrustRootCommand(&c.current.Document)).withCommand(runline.ShowCAs())
 		case planner.RootsMatch:
 		}
 	}
@@ -147,7 +149,7 @@ func (c *checker) checkRoots(h *host) {
 // checkLastSeen adds a finding if the host has stopped checking in.
 func (c *checker) checkLastSeen(h *host) {
 	if h.LastSeen.IsZero() {
-		c.add(NotChecked, StepCheckIn, h.Name, "OpenBao has lost the time of the host's last login.").withHostCommand(renewCommand)
+		c.add(NotChecked, StepCheckIn, h.Name, "OpenBao has lost the time of the host's last login.").withHostCommand(runline.AgentRenew())
 		return
 	}
 	silence := c.Time.Sub(h.LastSeen)
@@ -156,7 +158,7 @@ func (c *checker) checkLastSeen(h *host) {
 	// lifetime.
 	if h.Report == nil {
 		if silence > h.shortestLifetime()*2/3+day {
-			c.add(Problem, StepCheckIn, h.Name, "No login for %s.", c.formatAge(h.LastSeen)).withHint(hint).withHostCommand(statusCommand)
+			c.add(Problem, StepCheckIn, h.Name, "No login for %s.", c.formatAge(h.LastSeen)).withHint(hint).withHostCommand(runline.AgentStatus()).isSilence = true
 		}
 		return
 	}
@@ -167,7 +169,7 @@ func (c *checker) checkLastSeen(h *host) {
 	if first := h.FirstToExpire(); first != nil && first.NotAfter.After(c.Time) {
 		f.Message += " Its certificate expires in " + alarm.FormatDuration(first.NotAfter.Sub(c.Time)) + "."
 	}
-	f.withHint(hint).withHostCommand(statusCommand)
+	f.withHint(hint).withHostCommand(runline.AgentStatus()).isSilence = true
 }
 
 // shortestLifetime returns the shortest lifetime among the host's PKI roles, or one day if no role
@@ -196,15 +198,15 @@ func (c *checker) checkAlarms(h *host) {
 		case a.Kind == alarm.KindLoginKey: // see checkLoginKey
 		case a.Kind == alarm.KindRenewal:
 			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
-				withHint(renewHint).withHostCommand(renewCommand)
+				withHint(renewHint).withHostCommand(runline.AgentRenew())
 		case a.Kind == alarm.KindSetup:
-			c.add(Problem, StepInstall, h.Name, "A local check on the host has been failing for %s.", c.formatAge(a.Since)).withHint(statusHint).withHostCommand(statusCommand)
+			c.add(Problem, StepInstall, h.Name, "A local check on the host has been failing for %s.", c.formatAge(a.Since)).withHint(statusHint).withHostCommand(runline.AgentStatus())
 		case a.Level == alarm.Critical.String() && a.Kind != alarm.KindCAExpiry: // CA expiry has its own fleet-wide finding
 			c.add(Problem, StepInstall, h.Name, "The host has reported the critical alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
-				withHint(statusHint).withHostCommand(statusCommand)
+				withHint(statusHint).withHostCommand(runline.AgentStatus())
 		case a.Level != alarm.Info.String():
 			c.add(Warning, StepInstall, h.Name, "The host has reported the alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
-				withHint(statusHint).withHostCommand(statusCommand)
+				withHint(statusHint).withHostCommand(runline.AgentStatus())
 		}
 		for _, f := range c.findings[before:] {
 			f.alarm = a.Kind

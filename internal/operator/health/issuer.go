@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/joindoc"
@@ -90,7 +91,7 @@ func (c *checker) checkForeignRoots() {
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 	if !slices.Contains(c.Mounts, mount) {
 		c.addGlobalFinding(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
-			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand(initCommand + " && " + applyCommand)
+			withHint(`Hosts need the mount at that path. See "The CA cannot issue certificates" in the manual.`).withCommand(runline.ShowMounts())
 		return nil
 	}
 	if !c.isReadable(StepSign, hosts, "the issuers of "+mount, c.Issuers[mount].Err) {
@@ -109,15 +110,18 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 
 func (c *checker) reportNoIssuer(mount string, cas []*openbao.CA, hosts []*host) {
 	f := c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is missing or has no key, so no certificates can be issued.", mount)
-	usable := lists.Filter(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" })
-	switch len(usable) {
-	case 0:
-		f.withCommand(initCommand)
-	case 1:
-		f.withCommand(usable[0].MakeDefaultCommand())
-	default:
-		f.withHint("Set the field default in " + mount + "/config/issuers to the issuer that was in use.")
+	f.withCAAdvice(mount)
+	if slices.ContainsFunc(cas, func(ca *openbao.CA) bool { return ca.KeyID != "" }) {
+		return // one of the other issuers may be the right default
 	}
+	if mount == c.current.PKI.Path && !c.initMayReplaceRoot(&c.current.PKI) {
+		f.withHint("The fleet's root is in OpenBao, and can sign a new intermediate CA.").withCommand(runline.Init())
+	}
+}
+
+// withCAAdvice sets the hint and the command for a mount that cannot issue certificates, or soon cannot.
+func (f *Finding) withCAAdvice(mount string) {
+	f.withHint(capitalize(openbao.UnusableCAHint) + ".").withCommand(runline.ShowIssuers(mount))
 }
 
 func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
@@ -125,11 +129,9 @@ func (c *checker) checkIssuerSettings(signer *openbao.CA, hosts []*host) {
 	switch settings := section.Value; {
 	case !c.isReadable(StepSign, hosts, "the default issuer of "+signer.Mount, section.Err):
 	case settings.Revoked:
-		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).
-			withHint("Delete it, and create a new issuer under the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
+		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s is revoked.", signer.Mount).withCAAdvice(signer.Mount)
 	case !strings.Contains(settings.Usage, "issuing-certificates"):
-		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s may not issue certificates.", signer.Mount).
-			withCommand(termsafe.Command("bao", "patch", signer.Path(), "usage="+settings.Usage+",issuing-certificates"))
+		c.addGlobalFinding(Problem, StepSign, hosts, "The default issuer of %s may not issue certificates, because its usage lacks issuing-certificates.", signer.Mount).withCAAdvice(signer.Mount)
 	}
 }
 
@@ -147,24 +149,14 @@ func (c *checker) checkChainExpiry(signer *openbao.CA, hosts []*host) {
 		remaining := ca.NotAfter.Sub(c.Time)
 		switch {
 		case remaining <= 0:
-			f := c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining))
-			switch successor := c.Successors[signer.Mount]; {
-			case !c.isReadable(StepSign, hosts, "the other issuers of "+signer.Mount, successor.Err):
-				f.withHint("The remedy depends on the mount's other issuers. Check again once omen can read them.")
-			case successor.Value != nil:
-				f.withHint(capitalize(successor.Value.Advice()) + ".").withCommand(successor.Value.MakeDefaultCommand() + " && " + initCommand)
-			default:
-				f.withHint("Run this command twice.").withCommand(replaceCommand)
-			}
+			c.addGlobalFinding(Problem, StepSign, hosts, "The CA %q of %s expired %s ago.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(-remaining)).
+				withCAAdvice(signer.Mount)
 		case alarm.CALevel(ca.NotBefore, ca.NotAfter, c.Time, longest) != alarm.None:
 			c.addGlobalFinding(Warning, StepSign, hosts, "The CA %q of %s expires in %s.", ca.Subject.CommonName, signer.Mount, alarm.FormatDuration(remaining)).
-				withHint("If only the intermediate CA expires, you can renew it and keep the root. " +
-					"A CA rotation creates a new root, in three stages. Run this command once for each stage. It tells you when to run it again.").withCommand(replaceCommand)
+				withCAAdvice(signer.Mount)
 		}
 	}
 }
-
-const replaceCommand = "omen ca replace"
 
 // checkCRLs checks the CRL of each CA in the issuer's chain whose key is in OpenBao. Renewals do
 // not need CRLs, but clients that check them reject every certificate once a CRL has expired.
@@ -187,12 +179,12 @@ func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openb
 	if remaining := crl.NextUpdate.Sub(c.Time); remaining < min(crlWarningPeriod, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
 		c.addGlobalFinding(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates after %s.",
 			mount, termsafe.Time(crl.NextUpdate)).
-			withCommand(termsafe.Command("bao", "write", mount+"/config/crl", "auto_rebuild=true", "expiry=72h") + " && " + termsafe.Command("bao", "read", mount+"/crl/rotate"))
+			withHint(`OpenBao renews a CRL only with auto_rebuild. See "Settings for each PKI mount" in the manual.`).withCommand(runline.Read(mount + "/config/crl"))
 	}
 	for _, entry := range crl.RevokedCertificateEntries {
 		if entry.SerialNumber.Cmp(signer.Certificate().SerialNumber) == 0 && mount != signer.Mount {
 			c.addGlobalFinding(Warning, StepSign, hosts, "The default issuer of %s is on the CRL of %s. Clients that check it reject all certificates.", signer.Mount, mount).
-				withHint("Delete the issuer, and create a new one under the same root.").withCommand(termsafe.Command("bao", "delete", signer.Path()) + " && " + initCommand)
+				withCAAdvice(signer.Mount)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestFindingHasLikelyNextCommand(t *testing.T) {
 		"needs an apply":      {change: unenrolled, label: "problem", command: "Run: omen apply"},
 		"just approved":       {change: approved(time.Second), label: "waiting"},
 		"approved long ago":   {change: approved(2 * day), label: "problem", command: "Run: omen apply"},
-		"leftover policy":     {change: func(f *fixture) { f.HostPolicies.Value["gone"] = "" }, label: "warning", command: "Run: omen remove gone"},
+		"leftover policy":     {change: func(f *fixture) { f.HostPolicies.Value["gone"] = "" }, label: "warning", command: "Run: bao read -format=json sys/policies/acl/omen-host-gone"},
 		"renewal over SSH":    {change: revoked, label: "problem", command: "Run: omen renew web"},
 		"renewal without SSH": {change: revoked, ssh: fleet.Off, label: "problem", command: "Run on the host: omen-agent renew"},
 		"removed": {label: "warning", change: func(f *fixture) {

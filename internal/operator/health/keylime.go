@@ -4,6 +4,7 @@ package health
 
 import (
 	"funlab.casa/omen/internal/operator/keylimestatus"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -41,7 +42,7 @@ func (c *checker) checkKeylime() {
 	if attestations != nil && attestations.Quarantines.IsSuspended() {
 		c.addGlobalFinding(Problem, StepKeylime, nil, "Automatic quarantine is suspended until at least %s, because more hosts violated their policy than the hourly limit allows.",
 			termsafe.Time(attestations.Quarantines.SuspendedUntil)).
-			withHint("Correct the policy and recover the failing hosts, or quarantine them yourself. Then end the suspension.").withCommand("omen quarantine --resume")
+			withHint("Correct the policy and recover the failing hosts, or quarantine them yourself. Only then end the suspension: omen quarantine --resume").withCommand(runline.ShowHosts())
 	}
 	if known {
 		c.noteUnknownMachines(attestations.Unknown)
@@ -56,7 +57,7 @@ func (c *checker) noteKeylimeOutage(attestations *keylimestatus.Attestations, h 
 		level = Problem
 	}
 	c.addGlobalFinding(level, StepKeylime, []*host{h}, "Cannot tell whether Keylime attests the hosts: %s.", h.Keylime.Detail).
-		withHint(h.Keylime.Hint).withCommand(h.Keylime.Command)
+		withAdviceOf(h.Keylime)
 }
 
 func (c *checker) noteAttestation(name string, a *keylimestatus.Attestation) {
@@ -89,17 +90,15 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 			tpm = "no host has its TPM " + string(m.TPMID)
 		}
 		f := c.addGlobalFinding(Warning, StepKeylime, nil, "An unknown machine has registered with Keylime as %s: %s.", m.UUID, tpm)
-		// An administrator added the machine to the verifier, so it has probably not been migrated
-		// yet.
+		origin := "It was not added to the verifier."
 		if m.Added {
-			f.withHint("It was added to the verifier by hand. Add it to the fleet file, and let it join.").withCommand(applyCommand)
-			continue
+			origin = "It was added to the verifier by hand."
 		}
-		f.withHint("It was not added to the verifier. If it is yours, add it to the fleet file. Otherwise, on the tenant's host, delete its registration.").
-			withCommand(termsafe.Command("keylime_tenant", "-c", "regdelete", "--uuid", m.UUID))
+		f.withHint(origin + ` If it is yours, add it to the fleet file. If it is gone, or is not yours, see "Delete a record that no host uses" in the manual.`).
+			withCommand(runline.Read(keylimestate.Path(c.AuthPath)))
 	}
 	if len(machines) > maxUnknownMachines {
 		c.addGlobalFinding(Warning, StepKeylime, nil, "At least %d more unknown machines have registered with Keylime.", len(machines)-maxUnknownMachines).
-			withHint("This command lists them.").withCommand(termsafe.Command("bao", "read", "-format=json", keylimestate.Path(c.AuthPath)))
+			withHint("This command lists them.").withCommand(runline.Read(keylimestate.Path(c.AuthPath)))
 	}
 }

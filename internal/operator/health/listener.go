@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
 )
@@ -47,7 +48,7 @@ func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
 			f.isNote = c.HasAllHosts && len(c.hosts) <= 1 // a single host may be this machine
 		}
 	case r.Err == nil:
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The node at %s is sealed.", r.Address).withHint("Unseal it, or restart it if it uses auto-unseal.")
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The node at %s is sealed.", r.Address).withHint("Unseal it. If it uses auto-unseal, its log says why it is sealed.")
 	case isInvalid && invalid.Reason == x509.Expired:
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s has expired, or is not valid yet.", r.Address).
 			withHint(capitalize(openbao.ValidityHint(invalid.Cert)))
@@ -56,9 +57,9 @@ func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
 			withHint(capitalize(openbao.PublishedAddressHint(wrongName)))
 	case errors.As(r.Err, new(*tls.CertificateVerificationError)) && d.digest == c.current.Digest:
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is not accepted by the CAs that hosts trust: %v.", r.Address, errors.Unwrap(r.Err)).
-			withHint("If you replaced the certificate or its CA, put only its root CA into BAO_CACERT, and publish it.").withCommand(initCommand + " && " + applyCommand)
+			withHint("If you replaced the certificate or its CA, put only its root CA into BAO_CACERT, and publish it.").withCommand(runline.InitAndApply())
 	case errors.As(r.Err, new(*tls.CertificateVerificationError)):
-		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.Address).withCommand(applyCommand)
+		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener certificate at %s is from a CA that some hosts have not received.", r.Address).withCommand(runline.Apply())
 	// crypto/tls does not export the error type for alerts from the peer.
 	case strings.Contains(r.Err.Error(), "tls: "):
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The listener at %s refuses connections from hosts: %v.", r.Address, r.Err).
@@ -67,7 +68,7 @@ func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
 		c.addGlobalFinding(level, StepConnect, d.hosts, "The address %s does not work: %v.", r.Address, r.Err).withHint("Check the proxy or load balancer at that address.")
 	case c.isWithdrawn(r.Address):
 		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "Some hosts still have the address %s, which is no longer published, and does not work from this machine.", r.Address).
-			withCommand(applyCommand)
+			withCommand(runline.Apply())
 	default:
 		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.Address, r.Err).
 			withHint(`Check from a machine that can reach it. If the address is obsolete, publish the current ones with "omen init --address".`)

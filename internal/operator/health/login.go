@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -40,7 +41,7 @@ func (c *checker) checkAudiences(d *document, config openbao.Config) {
 		audience, _ := attest.Audience(address, d.Namespace, d.AuthPath) // the address was validated when the document was parsed
 		if !slices.Contains(config.Audiences, audience) {
 			c.addGlobalFinding(Problem, StepLogin, d.hosts, "Hosts cannot log in at %s, because the audiences in %s/config do not list it.", address, c.AuthPath).
-				withCommand(initCommand + " && " + applyCommand)
+				withCommand(runline.InitAndApply())
 		}
 	}
 }
@@ -55,17 +56,17 @@ func (c *checker) checkLoginRole(d *document) (role openbao.LoginRole, ok bool) 
 	}
 	if role.EnrolmentMethod == "" {
 		c.addGlobalFinding(Problem, StepLogin, d.hosts, "The login role %s does not exist.", path).
-			withHint("If you have virtual machines, add --virtual-roots.").withCommand(initCommand)
+			withHint("If you have virtual machines, add --virtual-roots.").withCommand(runline.Init())
 		return role, false
 	}
 	if !role.HostPolicy {
 		c.addGlobalFinding(Problem, StepLogin, d.hosts, "The login role %s does not give hosts their own policies.", path).
-			withCommand(termsafe.Command("bao", "write", path, "host_policy=true"))
+			withHint("To repair the role: " + termsafe.Command("bao", "write", path, "host_policy=true")).withCommand(runline.Read(path))
 	}
 	limits := []int64{role.TokenTTL, role.TokenMaxTTL, role.TokenExplicitMaxTTL}
 	if slices.ContainsFunc(limits, func(seconds int64) bool { return seconds > 0 && seconds < minTokenSeconds }) {
 		c.addGlobalFinding(Warning, StepLogin, d.hosts, "Tokens of the login role %s can expire before a renewal has finished.", path).
-			withCommand(termsafe.Command("bao", "write", path, "token_ttl=2m", "token_max_ttl=0", "token_explicit_max_ttl=0"))
+			withHint("To repair the role: " + termsafe.Command("bao", "write", path, "token_ttl=2m", "token_max_ttl=0", "token_explicit_max_ttl=0")).withCommand(runline.Read(path))
 	}
 	return role, true
 }
@@ -78,7 +79,7 @@ func (c *checker) checkLoginAfterChange(d *document, path string, changed time.T
 	for _, h := range d.hosts {
 		if h.CanRenew() && !changed.IsZero() && !h.LastSeen.After(changed) {
 			c.add(NotChecked, StepLogin, h.Name, "No login since %s was changed.", path).
-				withHint("Wait for the next check-in, or log in now. If the login is refused, undo the change.").withHostCommand(reportCommand)
+				withHint("Wait for the next check-in, or log in now. If the login is refused, undo the change.").withHostCommand(runline.AgentReport())
 		}
 	}
 }
@@ -90,7 +91,8 @@ func (c *checker) checkIdentities() {
 	c.isReadable(StepLogin, hosts, "the identities of hosts", c.DisabledIdentities.Err)
 	for _, h := range hosts {
 		if c.DisabledIdentities.Value[h.Name] {
-			c.add(Problem, StepLogin, h.Name, "The host's identity in OpenBao is disabled, so its logins are refused.").withCommand(termsafe.Command("omen", "enable", h.Name))
+			c.add(Problem, StepLogin, h.Name, "The host's identity in OpenBao is disabled, so its logins are refused.").
+				withHint(h.enableHint()).withCommand(runline.ShowHost(h.Name))
 		}
 	}
 }

@@ -4,8 +4,8 @@ package health
 
 import (
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/alarm"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // checkLoginKey finds a login key that OpenBao does not enforce, and logins that have lacked the key.
@@ -20,13 +20,13 @@ func (c *checker) checkLoginKey(h *host) {
 	switch {
 	case required == "" && entry.LoginKey == fleet.On:
 		c.add(Problem, StepLogin, h.Name, "OpenBao does not require the login key that %s asks for, so any process that can use the TPM can log in as the host.", c.File.File).
-			withHint(repair).withCommand(applyCommand).alarm = alarm.KindLoginKey
+			withHint(repair).withCommand(runline.Apply()).alarm = alarm.KindLoginKey
 	case h.LoginKey == nil && hasAlarm:
 		c.add(Problem, StepLogin, h.Name, "OpenBao no longer requires the host's login key, so any process that can use the TPM can log in as the host.").
-			withHint(repair + " Set login_key to true or false in the fleet file.").withCommand(applyCommand).alarm = alarm.KindLoginKey
+			withHint(repair + " Set login_key to true or false in the fleet file.").withCommand(runline.Apply()).alarm = alarm.KindLoginKey
 	case required == "":
 	case entry.LoginKey == fleet.Off, entry.LoginKeyValue != "" && entry.LoginKeyValue != required:
-		c.add(Warning, StepLogin, h.Name, "OpenBao requires a login key that %s does not list.", c.File.File).withCommand(applyCommand)
+		c.add(Warning, StepLogin, h.Name, "OpenBao requires a login key that %s does not list.", c.File.File).withCommand(runline.Apply())
 	}
 	if h.LoginKey != nil && !h.LoginKey.RefusedAt.IsZero() {
 		c.explainLoginKeyRefusal(h, entry)
@@ -47,8 +47,8 @@ func (c *checker) explainLoginKeyRefusal(h *host, entry *fleet.Host) {
 	case c.Keylime.Record(h.Name).ProvenViolation() != nil:
 		f.withHint("Keylime has found a violation on this host. Investigate the host before you record a new key.")
 	case entry.SSHSetting == fleet.Off, entry.LoginKeyValue != "":
-		f.withHint("If the host has lost its key, set login_key to the value that this command prints, and apply the fleet file.").withHostCommand("omen-agent identity --login-key")
+		f.withHint("If the host has lost its key, set login_key to the value that this command prints, and apply the fleet file.").withHostCommand(runline.AgentLoginKey())
 	default:
-		f.withHint("If the host has lost its key, record a new one.").withCommand(termsafe.Command("omen", "apply", h.Name))
+		f.withHint("If the host has lost its key, record a new one.").withCommand(runline.Apply(h.Name))
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/loginkey"
 )
@@ -28,11 +29,11 @@ func TestLoginKeyFindings(t *testing.T) {
 		"only the file has the key": {change: func(f *fixture) {
 			f.web.LoginKey = nil
 			f.file.Hosts[0].LoginKey = fleet.On
-		}, text: "does not require the login key", command: applyCommand},
+		}, text: "does not require the login key", command: runline.Apply().String()},
 		"only the host remembers the key": {change: func(f *fixture) {
 			f.web.LoginKey = nil
 			f.raise("login-key", "warning")
-		}, text: "no longer requires", command: applyCommand},
+		}, text: "no longer requires", command: runline.Apply().String()},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

@@ -26,11 +26,11 @@ func TestNextStepsFollowFromRecord(t *testing.T) {
 		return func(h *snapshot.Host) { h.LastRefusal = &openbao.Refusal{Rule: rule} }
 	}
 	for want, change := range map[string]func(*snapshot.Host){
-		"bao write auth/tpm/host/web roles=ROLE": func(h *snapshot.Host) { h.Roles = nil },
-		"omen baseline promote web":              refusedBy("boot-policy"),
-		"omen unban TPM_ID":                      refusedBy("tpm-taken"),
-		"bao read auth/tpm/config":               refusedBy("ek-certificate"),
-		"omen-agent renew":                       refusedBy("audience"),
+		"Enrol a host by its TPM ID": func(h *snapshot.Host) { h.Roles = nil },
+		"omen baseline promote web":  refusedBy("boot-policy"),
+		"omen unban TPM_ID":          refusedBy("tpm-taken"),
+		"bao read auth/tpm/config":   refusedBy("ek-certificate"),
+		"omen-agent renew":           refusedBy("audience"),
 		"repair the host and reboot it": func(h *snapshot.Host) {
 			h.State = "quarantined"
 			h.Keylime = &keylimestatus.Attestation{State: keylimestate.Failing}

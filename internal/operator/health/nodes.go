@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -14,8 +15,8 @@ import (
 func (c *checker) checkNodes() {
 	for _, f := range c.Cluster.Plugin.Findings {
 		finding := c.addGlobalFinding(Warning, StepRestart, c.hosts, "%s.", capitalize(f.Text)).withHint(capitalize(f.Hint) + ".")
-		if strings.Contains(f.Hint, initCommand) {
-			finding.withCommand(initCommand)
+		if strings.Contains(f.Hint, runline.Init().String()) {
+			finding.withCommand(runline.Init())
 		}
 	}
 	for _, note := range c.Cluster.Plugin.Notes {
@@ -32,7 +33,7 @@ func (c *checker) checkMembers() {
 	running := c.Cluster.Nodes
 	if len(members) > len(running) {
 		c.addGlobalFinding(Warning, StepRestart, c.hosts, "Only %d of the raft members %s are running: %s.", len(running), strings.Join(members, ", "), running).
-			withHint("Start or unseal the other members. If a member is gone permanently, remove it from the raft configuration.")
+			withHint("Start or unseal the other members. A member that is gone still counts towards the quorum.")
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/snapshot"
 )
 
@@ -36,7 +37,7 @@ func (c *checker) checkPolicy(h *host) {
 	}
 	name := attest.HostPolicy(h.Name)
 	if _, exists := c.policies[h.Name]; !exists && len(h.policy) == 0 {
-		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).withCommand(applyCommand)
+		c.add(Problem, StepSign, h.Name, "The policy %s does not exist.", name).withCommand(runline.Apply())
 		return
 	}
 	denied := map[Level][]string{}
@@ -61,7 +62,7 @@ func (c *checker) checkPolicy(h *host) {
 
 	for _, level := range []Level{Problem, Warning} {
 		if paths := denied[level]; len(paths) > 0 {
-			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).withCommand(applyCommand)
+			c.add(level, StepSign, h.Name, "The policy %s does not allow the host's requests to %s.", name, strings.Join(paths, ", ")).withCommand(runline.Apply())
 		}
 	}
 }

@@ -5,6 +5,8 @@ package health
 import (
 	"slices"
 	"strings"
+
+	"funlab.casa/omen/internal/operator/runline"
 )
 
 // Level is the severity of a finding.
@@ -42,10 +44,11 @@ type Finding struct {
 
 	Message string `json:"message"`
 	Hint    string `json:"remedy,omitempty"`     // what to do, or when to run Command
-	Command string `json:"command,omitempty"`    // shell command that addresses the finding
+	Command string `json:"command,omitempty"`    // a command from package runline
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
 
 	isNote    bool
+	isSilence bool   // the host has stopped logging in
 	isWaiting bool   // the check cannot run yet, which is expected
 	alarm     string // kind of the host's alarm that the finding reports
 }
@@ -76,14 +79,14 @@ func (f *Finding) withHint(hint string) *Finding {
 }
 
 // withCommand sets the command that the operator should run, and returns f.
-func (f *Finding) withCommand(command string) *Finding {
-	f.Command = command
+func (f *Finding) withCommand(command runline.Command) *Finding {
+	f.Command = command.String()
 	return f
 }
 
 // withHostCommand sets the command that the operator should run on the finding's host, and returns
 // f.
-func (f *Finding) withHostCommand(command string) *Finding {
+func (f *Finding) withHostCommand(command runline.Command) *Finding {
 	f.OnHost = true
 	return f.withCommand(command)
 }
@@ -151,11 +154,11 @@ func (r *Report) ByHost() map[string][]string {
 	return messages
 }
 
-// NextSteps returns the distinct actions that the findings suggest. A command stays with its hint,
-// which may say when not to run it.
+// NextSteps returns the distinct actions that the findings suggest in "omen host". A command stays with
+// its hint, which may say when not to run it.
 func NextSteps(findings []*Finding) (steps []string) {
 	for _, f := range findings {
-		step := strings.TrimSpace(f.Hint + "\n" + f.LabeledCommand())
+		step := f.NextStep()
 		if f.needsAttention() && step != "" && !slices.Contains(steps, step) {
 			steps = append(steps, step)
 		}
@@ -163,11 +166,19 @@ func NextSteps(findings []*Finding) (steps []string) {
 	return steps
 }
 
+// NextStep returns the hint and the command as "omen host" shows them, which never suggests itself.
+func (f *Finding) NextStep() string {
+	if f.Command == runline.ShowHost(f.Host).String() {
+		return f.Hint
+	}
+	return strings.TrimSpace(f.Hint + "\n" + f.LabeledCommand())
+}
+
 // ForHosts returns a copy of the finding whose command names the given hosts, if it accepts several.
 func (f *Finding) ForHosts(hosts ...string) *Finding {
 	shared := *f
-	if f.Command == remoteRenewCommand(f.Host) {
-		shared.Command = remoteRenewCommand(hosts...)
+	if f.Command == runline.Renew(f.Host).String() {
+		shared.withCommand(runline.Renew(hosts...))
 	}
 	return &shared
 }

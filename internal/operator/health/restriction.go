@@ -5,6 +5,7 @@ package health
 import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
@@ -54,12 +55,12 @@ func (c *checker) checkRequirement(h *host) {
 	switch stored := c.Keylime.Requirement(h.Name); {
 	case c.Keylime.Clock == nil:
 		c.add(Problem, StepKeylime, h.Name, notEnforced, c.File.File).
-			withHint("The plugin is too old. Install its new package on every node first.").withCommand(initCommand + " && " + applyCommand)
+			withHint("The plugin is too old. Install its new package on every node first.").withCommand(runline.InitAndApply())
 	case stored == nil, c.Keylime.Record(h.Name).Server:
-		c.add(Problem, StepKeylime, h.Name, notEnforced, c.File.File).withCommand(applyCommand)
+		c.add(Problem, StepKeylime, h.Name, notEnforced, c.File.File).withCommand(runline.Apply())
 	case stored.Duration() != entry.AttestationLimit:
 		c.add(Warning, StepKeylime, h.Name, "require_attestation is %s in OpenBao, but %s in %s.",
-			fleet.FormatLifetime(stored.Duration()), fleet.FormatLifetime(entry.AttestationLimit), c.File.File).withCommand(applyCommand)
+			fleet.FormatLifetime(stored.Duration()), fleet.FormatLifetime(entry.AttestationLimit), c.File.File).withCommand(runline.Apply())
 	}
 }
 

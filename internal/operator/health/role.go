@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
@@ -30,7 +31,7 @@ func (c *checker) checkRoles(h *host) {
 			mount := planner.MountOf(h.joinDoc, reported.Name)
 			if slices.Contains(c.Mounts, mount) { // checkIssuer reports a missing mount for the whole fleet
 				c.add(Problem, StepSign, h.Name, "The PKI role %s/roles/%s.%s does not exist.", mount, h.Name, reported.Name).
-					withHint(missingRoleHint(h.Name)).withCommand(applyCommand)
+					withHint(missingRoleHint(h.Name)).withCommand(runline.Apply())
 			}
 			continue
 		}
@@ -64,18 +65,18 @@ func (c *checker) isListed(h *host, cert *snapshot.Certificate) bool {
 func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	role := cert.PKIRole
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
-		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(applyCommand)
+		c.add(Problem, StepSign, h.Name, "The PKI role %s lists no name for the certificate.", role.Path()).withCommand(runline.Apply())
 	}
 	if len(lists.Filter(role.Domains, wildcard.Is)) > len(role.Wildcards()) {
-		c.add(Problem, StepSign, h.Name, "The PKI role %s lists a wildcard, but its settings do not allow omen-agent to request it.", role.Path()).withCommand(applyCommand)
+		c.add(Problem, StepSign, h.Name, "The PKI role %s lists a wildcard, but its settings do not allow omen-agent to request it.", role.Path()).withCommand(runline.Apply())
 	}
 	if fixes := blockingFields(role, c.Time); len(fixes) > 0 {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s has settings that stop renewals: %s.", role.Path(), strings.Join(slices.Sorted(maps.Keys(fixes)), ", ")).
-			withCommand(openbao.Patch(role.Path(), fixes).String())
+			withHint("To repair the role: " + openbao.Patch(role.Path(), fixes).String()).withCommand(runline.Read(role.Path()))
 	}
 	if ref, _ := role.Fields["issuer_ref"].(string); ref != "default" && ref != "" {
 		c.add(NotChecked, StepSign, h.Name, "The PKI role %s does not use the default issuer, which is the only issuer that omen checks.", role.Path()).
-			withCommand(openbao.Patch(role.Path(), openbao.Fields{"issuer_ref": "default"}).String())
+			withHint("Its issuer_ref names the issuer.").withCommand(runline.Read(role.Path()))
 	}
 }
 

@@ -99,7 +99,7 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{Problem, "has not logged in since", func(f *fixture) { f.web.LastSeen = time.Time{} }},
 		{Problem, "does not list the login role", func(f *fixture) { f.web.Roles = nil }},
 		{Problem, "by the rule clone", func(f *fixture) { f.web.LastRefusal = &openbao.Refusal{Rule: "clone"} }},
-		{Problem, "omen baseline promote web", func(f *fixture) { f.web.LastRefusal = &openbao.Refusal{Rule: "boot-policy"} }},
+		{Problem, "by the rule boot-policy", func(f *fixture) { f.web.LastRefusal = &openbao.Refusal{Rule: "boot-policy"} }},
 		{Problem, "is not enforced", func(f *fixture) { f.file.Hosts[0].Boot = fleet.BootSigned }},
 		{Problem, "is not fully enforced", func(f *fixture) { f.web.BootExemptions = []string{"secure_boot"} }},
 		{Problem, "host/web does not exist", func(f *fixture) { f.Hosts = nil }},

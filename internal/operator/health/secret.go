@@ -7,9 +7,9 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // checkSecrets checks that every secret that a host fetches, or that the fleet file lists for it,
@@ -46,8 +46,8 @@ func (c *checker) hasUnreadSecret(h *host) bool {
 func (c *checker) checkKV(hosts []*host) bool {
 	switch c.KV {
 	case openbao.KVMissing:
-		c.addGlobalFinding(Problem, StepCheckIn, hosts, "There is no KV mount at kv/, from which hosts read their secrets.").
-			withHint("If the mount was moved, move it back. If it was deleted, create it again.").withCommand("bao secrets enable -path=kv kv-v2")
+		c.addGlobalFinding(Problem, StepCheckIn, hosts, "There is no KV mount at kv/.").
+			withHint(capitalize(planner.KVMissingHint) + ".").withCommand(runline.ShowMounts())
 		return false
 	case openbao.KVVersion1:
 		c.addGlobalFinding(Problem, StepCheckIn, hosts, "The KV mount at kv/ has version 1, but hosts need version 2.").withHint(capitalize(planner.KVUpgradeHint) + ".")
@@ -68,15 +68,15 @@ func (c *checker) checkSecret(h *host, name string, states map[string]openbao.Se
 			withHint(capitalize(restoreHint) + ".")
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
-			withHint(`Store a value, or remove the secret from fleet.toml and run "omen apply --prune".`).withCommand(termsafe.Command("bao", "kv", "put", "kv/"+own, "KEY=VALUE"))
+			withHint(`See "Store the secret" in the manual. If the host does not need it, remove it from fleet.toml, and run "omen apply --prune".`).withCommand(runline.ShowHost(h.Name))
 	case code != "" && h.IsRestricted(): // checkRestriction reports the cause
 	case code == condition.SecretUnusable:
-		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(fetchCommand)
+		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(runline.AgentSecrets())
 	case code == condition.SecretNotFetched:
-		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(fetchCommand)
+		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(runline.AgentSecrets())
 	case code == condition.SecretServiceFault:
-		c.add(Problem, StepCheckIn, h.Name, "The secret %s is %s.", name, observed.State(reported.Observed).Label()).withHint(statusHint).withHostCommand(statusCommand)
+		c.add(Problem, StepCheckIn, h.Name, "The secret %s is %s.", name, observed.State(reported.Observed).Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
 	case reported.State == "" && h.joinDoc != nil:
-		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(applyCommand)
+		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(runline.Apply())
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -53,7 +54,7 @@ func (index *Attestations) MarkIfWaiting(a *Attestation, age time.Duration) {
 	if index.Poll == nil && a.UUID == "" || a.State == keylimestate.Pending && a.Detail == noVerdictDetail {
 		a.Waiting = true
 		a.Detail = "Keylime's first report takes up to three minutes"
-		a.setHint("", "")
+		a.setHint("", runline.Command{})
 	}
 }
 
@@ -90,13 +91,13 @@ func (a *Attestation) Summary() string {
 	return string(a.State)
 }
 
-func (a *Attestation) setHint(hint, command string) {
+func (a *Attestation) setHint(hint string, command runline.Command) {
 	a.Hint = hint
-	a.Command = command
+	a.Command = command.String()
 	a.OnHost = false
 }
 
-func (a *Attestation) setHintOnHost(hint, command string) {
+func (a *Attestation) setHintOnHost(hint string, command runline.Command) {
 	a.setHint(hint, command)
 	a.OnHost = true
 }
@@ -135,13 +136,13 @@ func (index *Attestations) Outage() *Attestation {
 	case poll == nil:
 		a.Detail = "no host has reported on Keylime yet"
 		a.setHint("omen-agent.service on the tenant's host sends a report within a minute of starting, unless the fleet has several verifiers. "+
-			"If no report arrives, upgrade omen-agent and the plugin, then grant the host permission to report.", "omen apply")
+			"If no report arrives, upgrade omen-agent and the plugin, then grant the host permission to report.", runline.Apply())
 	case poll.Stale:
 		a.Detail = fmt.Sprintf("%s has not reported on Keylime since %s", poll.By, termsafe.Time(poll.At))
-		a.setHint("Check that omen-agent.service is running on "+poll.By+" and can reach OpenBao.", "")
+		a.setHint("Check that omen-agent.service is running on "+poll.By+" and can reach OpenBao.", runline.Command{})
 	case poll.Error != "":
 		a.Detail = poll.By + " " + poll.Error
-		a.setHint("Check that Keylime's verifier and registrar are running. Their journals have the cause.", "")
+		a.setHint("Check that Keylime's verifier and registrar are running. Their journals have the cause.", runline.Command{})
 	default:
 		return nil
 	}
@@ -195,7 +196,7 @@ func (index *Attestations) explainRestriction(a *Attestation, host string) {
 	case r.Restricted:
 		a.Restriction = fmt.Sprintf("the host gets no secrets from OpenBao, and no certificates but Keylime's, because it has been unattested for more than %s: %s", fleet.FormatLifetime(r.Duration()), cause)
 		if a.Detail == "" {
-			a.setHint("Keylime attests the host again, so the restriction ends at the next poll.", "")
+			a.setHint("Keylime attests the host again, so the restriction ends at the next poll.", runline.Command{})
 		}
 	case index.Clock.IsStopped() || index.Outage() != nil:
 		a.Restriction = fmt.Sprintf("the host will be restricted %s after the clock of require_attestation runs again: %s", remaining, cause)
@@ -221,12 +222,6 @@ func (e attestationExplainer) state() keylimestate.State {
 	return keylimestate.Missing
 }
 
-func (e attestationExplainer) applyCommand() string { return termsafe.Command("omen", "apply", e.host) }
-
-func tenantCommand(command, uuid string) string {
-	return termsafe.Command("keylime_tenant", "-c", command, "--uuid", uuid)
-}
-
 // OldVerifierHint says what to do about a verifier that is too old for "attest".
 const OldVerifierHint = "Upgrade Keylime's servers, or remove attest. Renewals work without it"
 
@@ -234,7 +229,6 @@ const (
 	noVerdictDetail    = "the verifier has no verdict on the Keylime agent yet"
 	onTenantHostPrefix = "On the tenant's host, "
 	agentDownHint      = "Check that the host is up and that its Keylime agent is running."
-	doctorCommand      = "omen-agent doctor"
 )
 
 func (e attestationExplainer) explainState(a *Attestation) {
@@ -243,34 +237,33 @@ func (e attestationExplainer) explainState(a *Attestation) {
 		e.explainAttested(a)
 	case keylimestate.Pending:
 		a.Detail = noVerdictDetail
-		a.setHintOnHost("This takes up to three minutes. If it takes longer, check the Keylime agent.", doctorCommand)
+		a.setHintOnHost("This takes up to three minutes. If it takes longer, check the Keylime agent.", runline.AgentDoctor())
 	case keylimestate.Failing:
 		e.explainFailure(a)
 	case keylimestate.Unreachable, keylimestate.GivenUp:
 		e.explainUnreachable(a)
 	case keylimestate.TimedOut:
 		a.Detail = "the Keylime push agent has stopped sending evidence"
-		a.setHintOnHost(agentDownHint+" Attestation resumes by itself.", doctorCommand)
+		a.setHintOnHost(agentDownHint+" Attestation resumes by itself.", runline.AgentDoctor())
 	case keylimestate.Missing:
 		a.Detail = "no Keylime agent with this host's TPM has registered"
-		a.setHintOnHost("Check that the Keylime agent is running, has a unique UUID, and can reach the registrar.", doctorCommand)
+		a.setHintOnHost("Check that the Keylime agent is running, has a unique UUID, and can reach the registrar.", runline.AgentDoctor())
 	case keylimestate.NotAdded:
 		a.Detail = "the Keylime agent has registered, but has not been added to the verifier"
 		if e.Settings == nil {
-			a.setHint(`Set attest = "POLICY" or attest = true for the host in the fleet file.`, "omen apply")
+			a.setHint(`Set attest = "POLICY" or attest = true for the host in the fleet file.`, runline.Apply())
 		} else {
-			a.setHint("Omen adds the Keylime agent at its next poll, if the host is active and has logged in.", "")
+			a.setHint("Omen adds the Keylime agent at its next poll, if the host is active and has logged in.", runline.Command{})
 		}
 	case keylimestate.Deleted:
 		a.Detail = "the Keylime agent was deleted from the verifier"
 		if e.Status.Failing {
 			a.Detail += " after it had failed attestation"
 		}
-		a.setHint("Set attest = false for the host in the fleet file, or add the Keylime agent again.", e.applyCommand())
+		a.setHint("Set attest = false for the host in the fleet file, or add the Keylime agent again.", runline.Apply(e.host))
 	case keylimestate.Duplicate:
 		a.Detail = fmt.Sprintf("the host's TPM has registered two Keylime agents, %s and %s", e.Status.UUID, e.Status.ExtraUUID)
-		a.setHint("A host may be trying to start over under a new UUID. "+onTenantHostPrefix+"delete the registration that is not in use. This command deletes the likelier one.",
-			tenantCommand("regdelete", e.Status.ExtraUUID))
+		a.setHint(`A host may be trying to start over under a new UUID. See "Delete a record that no host uses" in the manual.`, runline.ShowHost(e.host))
 	case keylimestate.Unknown:
 		a.Detail = cmp.Or(e.Status.Reason, "the verifier attests the host's UUID")
 	}
@@ -290,13 +283,13 @@ func (e attestationExplainer) explainUnreachable(a *Attestation) {
 	switch {
 	case e.Status.NoMTLS && e.Settings == nil:
 		a.Detail += ". The Keylime agent was added with mTLS off, so the verifier still uses plain HTTP"
-		a.setHint(updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
+		a.setHint(updateHint(e.Status.Agent), runline.ShowHost(e.host))
 	case e.Settings != nil:
-		a.setHintOnHost(agentDownHint+" Once it responds, Omen resumes attestation or reports that the verifier has stalled.", doctorCommand)
+		a.setHintOnHost(agentDownHint+" Once it responds, Omen resumes attestation or reports that the verifier has stalled.", runline.AgentDoctor())
 	case a.State == keylimestate.Unreachable:
-		a.setHintOnHost(agentDownHint, doctorCommand)
+		a.setHintOnHost(agentDownHint, runline.AgentDoctor())
 	default:
-		a.setHint(agentDownHint+" "+updateHint(e.Status.Agent)+" If you set attest in the fleet file, Omen does that for you.", UpdateCommand(e.Status.Agent))
+		a.setHint(agentDownHint+" Omen resumes attestation by itself only for a host with attest. "+updateHint(e.Status.Agent), runline.ShowHost(e.host))
 	}
 }
 
@@ -310,7 +303,7 @@ func (e attestationExplainer) explainCause(a *Attestation) {
 	if cause == keylimestate.CauseStalled {
 		a.Detail = e.Status.Detail
 		a.Severe = true
-		a.setHint("Keylime does that after a database error. On the verifier's host, restart the verifier.", "systemctl restart keylime_verifier")
+		a.setHint("Keylime does that after a database error. On the verifier's host, restart the verifier: systemctl restart keylime_verifier", runline.ShowHosts())
 		return
 	}
 	detail := e.Status.Detail
@@ -338,41 +331,40 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 	}
 	switch cause {
 	case keylimestate.CauseNoPolicy:
-		a.setHint("Set attest to the name of a runtime policy in the fleet file.", "omen apply")
+		a.setHint("Set attest to the name of a runtime policy in the fleet file.", runline.Apply())
 		if e.Settings != nil && e.Settings.Policy != "" {
-			a.setHint("Correct the policy name in the fleet file, or create the policy on the tenant's host, from a trusted image and the packages installed since. "+
-				`If you have it as a JSON file, use "keylime_tenant -c addruntimepolicy" instead. Omen then adds the Keylime agent by itself.`,
-				termsafe.Command("omen", "runtime-policy", "create", e.Settings.Policy, "SOURCE"))
+			a.setHint("Correct the policy name in the fleet file. If it is right, create the policy on the tenant's host, from a trusted image and the packages installed since: "+
+				termsafe.Command("omen", "runtime-policy", "create", e.Settings.Policy, "SOURCE")+"\nOmen then adds the Keylime agent by itself.", runline.ShowHost(e.host))
 		}
 	case keylimestate.CauseAddressMismatch:
-		a.setHint("Correct the host's address in the fleet file, or contact_ip in its /etc/keylime/agent.conf.", "")
+		a.setHint("Correct the host's address in the fleet file, or contact_ip in its /etc/keylime/agent.conf.", runline.Command{})
 	case keylimestate.CauseUnreachable:
-		a.setHintOnHost("Check the host's address in the fleet file, and that the tenant's host can reach the Keylime agent's port.", doctorCommand)
+		a.setHintOnHost("Check the host's address in the fleet file, and that the tenant's host can reach the Keylime agent's port.", runline.AgentDoctor())
 	case keylimestate.CauseNoMTLS:
-		a.setHint("The host must join, which turns on mTLS.", "omen apply")
+		a.setHint("The host must join, which turns on mTLS.", runline.Apply())
 	case keylimestate.CauseUnsafeClock, keylimestate.CausePowerLoss:
 		e.setPowerLossHint(a)
 	case keylimestate.CauseModeMismatch:
-		a.setHint("Make the verifier's mode setting agree with push_agent in the fleet file.", "")
+		a.setHint("Make the verifier's mode setting agree with push_agent in the fleet file.", runline.Command{})
 	case keylimestate.CauseEKMismatch:
-		a.setHint("Make tpm_encryption_alg in the host's /etc/keylime/agent.conf match the key that omen-agent logs in with.", "")
+		a.setHint("Make tpm_encryption_alg in the host's /etc/keylime/agent.conf match the key that omen-agent logs in with.", runline.Command{})
 	case keylimestate.CauseNewAK:
 		if e.Settings != nil {
-			a.setHint("If you reinstalled the Keylime agent, add it again with its new key.", e.applyCommand())
+			a.setHint("If you reinstalled the Keylime agent, add it again with its new key.", runline.Apply(e.host))
 		} else {
-			a.setHint(updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
+			a.setHint(updateHint(e.Status.Agent), runline.ShowHost(e.host))
 		}
 	case keylimestate.CauseUUIDTaken, keylimestate.CauseUnverified:
-		a.setHint(`If two machines share this UUID, set uuid = "hash_ek" in /etc/keylime/agent.conf on the machine that registered last, `+
-			"delete the registration, and restart both Keylime agents. Otherwise, check that the tenant's host can reach the Keylime agent.", tenantCommand("regdelete", e.Status.UUID))
+		a.setHint("Check that the tenant's host can reach the Keylime agent. "+
+			`If two machines share this UUID, see "The registrar refuses a Keylime agent with 403" in the manual.`, runline.ShowHost(e.host))
 	case keylimestate.CauseManualPolicies:
-		a.setHint(updateHint(e.Status.Agent)+" Then set attest = false for the host.", UpdateCommand(e.Status.Agent))
+		a.setHint(updateHint(e.Status.Agent)+"\nThen set attest = false for the host.", runline.ShowHost(e.host))
 	case keylimestate.CauseOldVerifier:
-		a.setHint(OldVerifierHint+".", "")
+		a.setHint(OldVerifierHint+".", runline.Command{})
 	case keylimestate.CauseRollout:
-		a.setHint("The rollout continues once a host passes the policy. If that host fails, repair it, correct the policy, or put the previous policy back into the fleet file.", "")
+		a.setHint("The rollout continues once a host passes the policy. If that host fails, repair it, correct the policy, or put the previous policy back into the fleet file.", runline.Command{})
 	case keylimestate.CauseRefused:
-		a.setHint("Check the journals of Keylime's verifier and registrar for the cause.", "")
+		a.setHint("Check the journals of Keylime's verifier and registrar for the cause.", runline.Command{})
 	}
 }
 
@@ -380,13 +372,13 @@ func (e attestationExplainer) setPowerLossHint(a *Attestation) {
 	const waitHint = "Wait until the TPM reports its clock as safe, which can take about an hour after a power loss. "
 	switch {
 	case e.Settings == nil:
-		a.setHint(waitHint+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
+		a.setHint(waitHint+updateHint(e.Status.Agent), runline.ShowHost(e.host))
 	case !e.active:
-		a.setHint("Enable the host. Omen then adds the Keylime agent again.", termsafe.Command("omen", "enable", e.host))
+		a.setHint("Omen adds the Keylime agent again only while the host is active.", runline.ShowHost(e.host))
 	case e.Status.Cause == keylimestate.CauseUnsafeClock:
-		a.setHint(waitHint+"Omen then adds the Keylime agent.", "")
+		a.setHint(waitHint+"Omen then adds the Keylime agent.", runline.Command{})
 	default:
-		a.setHint("Wait for the verifier to evaluate the new boot. Omen recovers from a power loss by itself.", "")
+		a.setHint("Wait for the verifier to evaluate the new boot. Omen recovers from a power loss by itself.", runline.Command{})
 	}
 }
 
@@ -413,12 +405,13 @@ func UpdateCommand(agent keylimestate.Agent) string {
 	return termsafe.Command(args...)
 }
 
+// updateHint ends with the command of [UpdateCommand].
 func updateHint(agent keylimestate.Agent) string {
-	hint := onTenantHostPrefix + "add the Keylime agent again."
+	hint := onTenantHostPrefix + "add the Keylime agent again"
 	if agent.HasRuntimePolicy || agent.HasBootPolicy {
-		hint += " Pass the same policies as when you first added it."
+		hint += ", with the same policies as when you first added it"
 	}
-	return hint
+	return hint + ": " + UpdateCommand(agent)
 }
 
 // PolicySuffix names a runtime policy in parentheses, for the end of a sentence.

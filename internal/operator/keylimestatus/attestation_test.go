@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 func TestViolationHintDependsOnPolicyKind(t *testing.T) {
 	for reason, want := range map[string]string{
 		"invalid quote, ima.validation.ima-ng.not_in_allowlist": "omen runtime-policy check base web",
-		"invalid quote, pcr_validation.invalid_pcr_15":          violationLogCommand(),
+		"invalid quote, pcr_validation.invalid_pcr_15":          runline.ShowViolations().String(),
 	} {
 		e := attestationExplainer{host: "web"}
 		e.Status = keylimestate.Status{Reason: reason, Findings: keylimestate.Findings{Violation: true, Policy: "base"}}

@@ -5,6 +5,7 @@ package keylimestatus
 import (
 	"fmt"
 
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -14,24 +15,24 @@ func (e attestationExplainer) explainAttested(a *Attestation) {
 	switch {
 	case e.NeedsAdd():
 		a.Detail = "the verifier does not use the host's current settings yet" + PolicySuffix(e.Settings.Policy)
-		a.setHint("Omen adds the Keylime agent to the verifier again at its next poll, if the host is active.", "")
+		a.setHint("Omen adds the Keylime agent to the verifier again at its next poll, if the host is active.", runline.Command{})
 	case e.Status.Drifted:
 		a.Detail = "the Keylime agent was updated by hand, or a database was restored, so the host is now " + a.String()
 		a.Severe = true
-		a.setHint("Apply the fleet file again.", "omen apply")
+		a.setHint("Apply the fleet file again.", runline.Apply())
 	case e.Status.IMA == keylimestate.IMANoPrograms:
 		a.Detail = "the host has a runtime policy, but its IMA log lists no programs, so any program passes"
 		a.Severe = true
-		a.setHintOnHost("Give the host an IMA policy that measures programs, and reboot it.", doctorCommand)
+		a.setHintOnHost("Give the host an IMA policy that measures programs, and reboot it.", runline.AgentDoctor())
 		if e.Status.Push && e.Settings != nil {
-			a.setHint(a.Hint+" Then add the push agent again, so that Omen sees the new log.", e.applyCommand())
+			a.setHint(a.Hint+" Then add the push agent again, so that Omen sees the new log.", runline.Apply(e.host))
 		}
 	case StillUsesManualPolicy(e.Record):
 		a.Detail = fmt.Sprintf("the Keylime agent still has the runtime policy that it was added with by hand, and does not use %q", e.Settings.Policy)
-		a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep the current policy.", e.applyCommand())
+		a.setHint("Switch it to the policy in the fleet file, or set attest = true to keep the current policy.", runline.Apply(e.host))
 	case e.Status.IMA == keylimestate.IMAUnreadable:
 		a.Detail = "Omen cannot read the host's IMA log, and so cannot tell whether it measures programs"
-		a.setHint("The journal of omen-agent on the tenant's host has the cause.", "")
+		a.setHint("The journal of omen-agent on the tenant's host has the cause.", runline.Command{})
 	}
 }
 
@@ -52,5 +53,5 @@ func (e attestationExplainer) explainLostRegistration(a *Attestation) {
 	if e.Status.Push {
 		unit = "keylime_push_model_agent"
 	}
-	a.setHintOnHost("Restart the Keylime agent, which registers it again.", termsafe.Command("systemctl", "restart", unit))
+	a.setHintOnHost("On the host, restart the Keylime agent, which registers it again: "+termsafe.Command("systemctl", "restart", unit), runline.AgentDoctor())
 }

@@ -5,6 +5,7 @@ package keylimestatus
 import (
 	"strings"
 
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -28,29 +29,28 @@ func (e attestationExplainer) setRecoveryHint(a *Attestation, repair string) {
 	enableCommand := termsafe.Command("omen", "enable", e.host)
 	switch {
 	case e.Settings != nil && !e.active:
-		a.setHint(repair+"Then enable the host, which also adds its Keylime agent to the verifier again.", enableCommand)
+		a.setHint(repair+"Then enable the host, which also adds its Keylime agent to the verifier again: "+enableCommand, runline.ShowHost(e.host))
 	case e.Settings != nil:
-		a.setHint(repair+"Then add its Keylime agent to the verifier again.", e.applyCommand())
+		a.setHint(repair+"Then add its Keylime agent to the verifier again: "+runline.Apply(e.host).String(), runline.ShowHost(e.host))
 	case a.State != keylimestate.Failing:
-		a.setHint(repair+"Then clear the violation.", enableCommand)
+		a.setHint(repair+"Then clear the violation: "+enableCommand, runline.ShowHost(e.host))
 	default:
-		a.setHint(repair+updateHint(e.Status.Agent), UpdateCommand(e.Status.Agent))
+		a.setHint(repair+updateHint(e.Status.Agent), runline.ShowHost(e.host))
 	}
 }
 
-// addDiagnosisHint moves the command that clears a violation into the text of the hint, and offers a
-// command that shows what was violated.
+// addDiagnosisHint offers a command that shows what was violated.
 func (e attestationExplainer) addDiagnosisHint(a *Attestation) {
-	recovery := strings.TrimSuffix(a.Hint, ".") + " (" + a.Command + "). "
+	recovery := a.Hint + "\n"
 	if e.Settings == nil {
 		recovery += `Afterwards, run "` + termsafe.Command("omen", "enable", e.host) + `". `
 	}
 	// In push mode, Keylime does not report which kind of policy was violated.
 	if e.Status.Policy != "" && (e.Status.Push || strings.Contains(e.Status.Reason, "ima.validation.")) {
-		a.setHint(recovery+"On the tenant's host, this command lists every file that the policy lacks.", termsafe.Command("omen", "runtime-policy", "check", e.Status.Policy, e.host))
+		a.setHint(recovery+"On the tenant's host, this command lists every file that the policy lacks.", runline.CheckPolicy(e.Status.Policy, e.host))
 		return
 	}
-	a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", violationLogCommand())
+	a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", runline.ShowViolations())
 }
 
 // explainEarlierViolation describes a violation that OpenBao has kept, and that the verifier no
@@ -70,10 +70,4 @@ func (e attestationExplainer) explainEarlierViolation(a *Attestation) {
 	a.Detail = detail
 	a.Severe = true
 	e.setRecoveryHint(a, "Find the cause in the verifier's log. If it was an intruder, repair the host. ")
-}
-
-// violationLogCommand returns a command that shows the verifier's messages about unknown files,
-// changed files, PCR values and boot policies.
-func violationLogCommand() string {
-	return termsafe.Command("journalctl", "--unit", "keylime_verifier", "--grep", "not found in allowlist|Hashes for file|match expected value|Boot attestation failed")
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
@@ -27,7 +26,6 @@ func PathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 	return path
 }
 
-// MakeDefaultCommand returns the command that makes ca the default issuer of its mount.
-func (ca *CA) MakeDefaultCommand() string {
-	return termsafe.Command("bao", "write", ca.Mount+"/config/issuers", "default="+ca.ID)
-}
+// UnusableCAHint is the hint for a mount of the fleet that cannot issue certificates. It has no command,
+// because omen cannot tell whether the CA was lost, moved or stopped on purpose.
+const UnusableCAHint = `the mount needs a valid default issuer under the root that your clients trust. See "The CA cannot issue certificates" in the manual`

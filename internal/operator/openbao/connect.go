@@ -118,7 +118,11 @@ func checkTLS(address string) error {
 	if u, err := url.Parse(address); strings.HasPrefix(address, "unix://") || err == nil && u.Scheme == "https" && u.Host != "" {
 		return nil
 	}
-	return errhint.Errorf("set BAO_ADDR to an HTTPS address, such as https://bao.example.test:8200", "the address of OpenBao is %q, expected https://HOST:PORT", address)
+	hint := "set BAO_ADDR to an HTTPS address, such as https://bao.example.test:8200"
+	if strings.HasPrefix(address, "http://") {
+		hint += ". " + plainHTTPHint
+	}
+	return errhint.Errorf(hint, "the address of OpenBao is %q, expected https://HOST:PORT", address)
 }
 
 // VerifiedChains connects to the server and returns the verified chains of its certificate. Each

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -43,6 +44,8 @@ func (s AddressSource) connectError(address string, err error) error {
 	return &errhint.Error{Err: &Error{Verb: "connect", Path: address + " (from " + s.Name + ")", Err: err}, Hint: s.hint(err)}
 }
 
+const plainHTTPHint = "Omen needs a listener with TLS. A second listener, on another port, keeps clients that use HTTP working"
+
 // hint returns the hint for a request that got no response, or "" for any other error.
 func (s AddressSource) hint(err error) string {
 	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
@@ -59,6 +62,8 @@ func (s AddressSource) hint(err error) string {
 			". On another machine, set it to a copy of that file"
 	case isUnknownCA:
 		return "set BAO_CACERT to the file with the CA of OpenBao's certificate. If it already is, the listener may lack an intermediate: append that to tls_cert_file"
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return "the listener at the address in " + s.Name + " has no TLS. " + plainHTTPHint
 	case isRequest && request.Timeout():
 		return "OpenBao is reachable but slow. Check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
 	case errors.As(err, new(*dial.LookupError)):

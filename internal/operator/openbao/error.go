@@ -53,11 +53,11 @@ func hintFor(verb, path string, err error) string {
 			path += "/" // policies match list requests with a trailing slash
 		}
 		return "log in with a token that is allowed to do this (" + termsafe.Command("bao", "token", "capabilities", path) +
-			" shows what this one may do). If that is refused too, " + expiredTokenHint()
+			" shows what this one may do). If that is refused too, " + ExpiredTokenHint()
 	case statusCode(err) == http.StatusTooManyRequests:
 		return "try again later, or raise the limit: BAO_NAMESPACE= bao list sys/quotas/rate-limit"
 	case statusCode(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
-		return `unseal OpenBao with "bao operator unseal", or restart it if it uses auto-unseal`
+		return `unseal OpenBao with "bao operator unseal". If it uses auto-unseal, its log says why it is sealed`
 	case statusCode(err) == http.StatusInternalServerError && strings.Contains(err.Error(), "internal error"):
 		return "check OpenBao's log for the cause. A common one is that the disk with the audit log is full"
 	case strings.Contains(err.Error(), "active cluster node not found"):
@@ -67,8 +67,8 @@ func hintFor(verb, path string, err error) string {
 	}
 }
 
-// expiredTokenHint names the variable that would override a new login, if one is set.
-func expiredTokenHint() string {
+// ExpiredTokenHint names the variable that would override a new login, if one is set.
+func ExpiredTokenHint() string {
 	for _, variable := range []string{"BAO_TOKEN", "VAULT_TOKEN"} {
 		if os.Getenv(variable) != "" {
 			return "the token in " + variable + " may have expired. Unset that variable, and run: bao login"
@@ -105,3 +105,7 @@ func isTemporary(err error) bool {
 	code := statusCode(err)
 	return IsUnreachable(err) || code == http.StatusPreconditionFailed || code == http.StatusTooManyRequests || code >= http.StatusInternalServerError
 }
+
+// UninitializedHint is the hint for a server that reports that it is not initialized.
+const UninitializedHint = `if this node had data, check that its storage is mounted. A new node of a cluster must join that cluster. ` +
+	`For a first installation, see "Initialize and unseal OpenBao" in the manual`

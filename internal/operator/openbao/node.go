@@ -129,22 +129,42 @@ func (nodes Nodes) Filter(match func(*Node) bool) (matching Nodes) {
 }
 
 // MissingPlugin waits up to timeout for the nodes to run the plugin of an auth method, and returns
-// the nodes that do not. The plugin must have the given digest, unless digest is empty.
-func (nodes Nodes) MissingPlugin(auth, digest string, timeout time.Duration) Nodes {
+// the nodes that do not. The plugin must have the given digest, unless digest is empty. It returns an
+// error instead if the token may not read the mount.
+func (nodes Nodes) MissingPlugin(auth, digest string, timeout time.Duration) (missing Nodes, err error) {
 	deadline := time.Now().Add(timeout)
-	return nodes.Filter(func(n *Node) bool {
-		for !n.ForwardsRequests && !n.runsPlugin(auth, digest) {
-			if time.Now().After(deadline) || !Sleep(n.client.ctx, 100*time.Millisecond) {
-				return true
-			}
+	errs := ParallelMap(nodes, func(n *Node) error { return n.awaitPlugin(auth, digest, deadline) })
+	for i, err := range errs {
+		if IsDenied(err) {
+			return nil, err
 		}
-		return false
-	})
+		if err != nil {
+			missing = append(missing, nodes[i])
+		}
+	}
+	return missing, nil
 }
 
-func (n *Node) runsPlugin(auth, digest string) bool {
-	mount := Get[Mount](n.client.Child(), "sys/"+auth)
-	return (digest == "" || mount.RunningDigest == digest) && n.client.RunsPlugin(auth, mount)
+var errPluginNotRunning = errors.New("the plugin is not running")
+
+func (n *Node) awaitPlugin(auth, digest string, deadline time.Time) error {
+	if n.ForwardsRequests {
+		return nil
+	}
+	for {
+		client := n.client.Child()
+		mount := Get[Mount](client, "sys/"+auth)
+		if IsDenied(client.Err()) {
+			return client.Err()
+		}
+		hasDigest := digest == "" || mount.RunningDigest == digest
+		if hasDigest && n.client.RunsPlugin(auth, mount) {
+			return nil
+		}
+		if time.Now().After(deadline) || !Sleep(n.client.ctx, 100*time.Millisecond) {
+			return errPluginNotRunning
+		}
+	}
 }
 
 // RunsPlugin reports whether the server runs the plugin of the auth method at auth. A plugin that is

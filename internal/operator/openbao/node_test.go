@@ -89,7 +89,11 @@ func clusterAddress(t *testing.T, address string) string {
 
 func nodesMissingPlugin(server *Client) (addresses, notes []string, err error) {
 	nodes := server.Nodes()
-	for _, n := range nodes.MissingPlugin(DefaultAuthPath, "", 0) {
+	missing, err := nodes.MissingPlugin(DefaultAuthPath, "", 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, n := range missing {
 		addresses = append(addresses, n.Address)
 	}
 	return addresses, nodes.UncheckedNotes(), server.Err()

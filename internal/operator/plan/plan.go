@@ -20,6 +20,9 @@ type Plan struct {
 	Done  int      `json:"done"`            // number of completed steps
 	Notes []string `json:"notes,omitempty"` // messages to show to the operator
 
+	// Warnings are the last lines before the question. Each says what the operator risks by agreeing.
+	Warnings []string `json:"-"`
+
 	// OnWait, if not nil, is called once if Execute has to wait for another operator.
 	OnWait func() `json:"-"`
 
@@ -57,6 +60,11 @@ func (p *Plan) Add(description string, changes ...openbao.Change) *Step {
 // Notef adds a message for the operator.
 func (p *Plan) Notef(format string, args ...any) {
 	p.Notes = append(p.Notes, fmt.Sprintf(format, args...))
+}
+
+// Warnf adds one of the plan's warnings.
+func (p *Plan) Warnf(format string, args ...any) {
+	p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
 }
 
 // Err returns the error that occurred during planning. A plan with an error must not be shown, and

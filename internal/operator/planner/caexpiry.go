@@ -31,7 +31,7 @@ func (c *comparison) checkCAExpiry() {
 		}
 		ca := slices.MinFunc(openbao.PathToRoot(chain), func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		if ca.NotAfter.Before(c.observed.Time.Add(longestTTL[mount])) {
-			c.warnf("certificates from %s cannot be valid for %s, because the CA %q expires at %s. Replace the CA, or set a shorter ttl",
+			c.warnf("certificates from %s cannot be valid for %s, because the CA %q expires at %s. The ttl must end before that",
 				mount, fleet.FormatLifetime(longestTTL[mount]), cmp.Or(ca.Subject.CommonName, ca.Subject.String()), termsafe.Time(ca.NotAfter))
 		}
 	}

@@ -154,7 +154,7 @@ func (c *comparison) checkConflicts() {
 	tpmOwners := c.observed.TPMOwners()
 	for _, h := range c.fleet.Hosts {
 		if ownerName, taken := tpmOwners[h.TPM]; taken && ownerName != h.Name && c.findByPreviousName(ownerName) != h {
-			c.Add(h.LineOf("tpm"), "to rename the host, add was = \""+ownerName+"\" to its entry. Otherwise, remove the other host first: "+termsafe.Command("omen", "remove", ownerName),
+			c.Add(h.LineOf("tpm"), SharedTPMHint(c.fleet, ownerName),
 				"the TPM of host %s already belongs to host %s in OpenBao", h.Name, ownerName)
 		}
 	}
@@ -177,7 +177,7 @@ func (c *comparison) checkConflicts() {
 func (c *comparison) checkRoleConflict(host, path string, role *pkirole.Role) {
 	for _, claim := range fleet.Claims(role.Usages(), role.Names()) {
 		if h := c.claimOwners[claim]; h != nil && h.Name != host && h != c.findByPreviousName(host) {
-			c.Add(h.LineOf(""), `if the host was renamed, add was = "`+host+`" to its entry. Otherwise, remove the name from the other host first, or list it in "shared"`,
+			c.Add(h.LineOf(""), sharedNameHint(c.fleet, host),
 				"%s is listed for host %s, but belongs to host %s through the PKI role %s", claim.Name, h.Name, host, path)
 		}
 	}

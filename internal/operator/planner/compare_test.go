@@ -236,7 +236,7 @@ func TestCompareScenarios(t *testing.T) {
 			{file: serverLine + "[host.a]\ntpm=\"" + tpmA + "\"\nnginx=[\"a.test\"]\n"},
 			{file: serverLine + "[host.a]\ntpm=\"" + testTPMID("b") + "\"\nttl=\"90m\"\nboot=\"enforce\"\nnginx=[\"a.test\"]\n", want: []string{
 				"~ a  enrol with TPM sha256-bbbbbbbb…; ban the previous TPM sha256-aaaaaaaa…; nginx: set the certificate lifetime to 1h30m",
-				`the boot state of a is not enforced yet. Run "omen apply" again after its first login`,
+				`the boot state of a is not enforced yet. Apply the file again after its first login`,
 			}},
 			{file: serverLine + "[host.a]\nboot=\"enforce\"\nttl=\"90m\"\nnginx=[\"a.test\"]\n", mutate: func(observed *Observed) {
 				observed.Hosts["a"] = openbao.Host{TPMIDs: observed.Hosts["a"].TPMIDs, Roles: []string{"omen"}, LastSeen: time.Now()}
@@ -372,7 +372,7 @@ func TestCompareRejectsConflicts(t *testing.T) {
 		"another OpenBao": {file: twoHostsFile, mutate: func(observed *Observed) { observed.Addresses = []string{"https://other.test"} },
 			want: "fleet.toml:1: server https://bao.example.test:8200 does not match the OpenBao at BAO_ADDR, which hosts reach at https://other.test:443"},
 		"a TPM of another host": {file: twoHostsFile, mutate: func(observed *Observed) { observed.Hosts["old"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}} },
-			want: "fleet.toml:4: the TPM of host web3 already belongs to host old in OpenBao: to rename the host, add was = \"old\""},
+			want: "fleet.toml:4: the TPM of host web3 already belongs to host old in OpenBao: fleet.toml does not list old. If the host was renamed, add was = \"old\""},
 		"a name of a host that is not in the file": {file: twoHostsFile, mutate: func(observed *Observed) {
 			observed.Hosts["old"] = openbao.Host{}
 			observed.setRole("pki_int/roles/old.nginx", map[string]any{"server_flag": true, "allowed_domains": []any{"web4.example.test"}})

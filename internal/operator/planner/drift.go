@@ -93,7 +93,7 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 	switch condition.OfRecord(p.record) {
 	case condition.Blocked:
 		p.diff.Blocked = append(p.diff.Blocked, p.host.Name)
-		dc.addDrift(false, "to let it log in again, run: "+termsafe.Command("omen", "enable", p.host.Name), "the host is %s", p.record.State)
+		dc.addDrift(false, "to see when and why, run: "+termsafe.Command("omen", "host", p.host.Name), "the host is %s", p.record.State)
 	case condition.NeverLoggedIn:
 		dc.addJoinDrift(false, "the host has not joined yet").Waiting = condition.IsJoining(p.record, p.observed.Time)
 	case condition.Unreported:

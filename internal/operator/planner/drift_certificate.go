@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/BurntSushi/toml"
-
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
@@ -150,12 +148,5 @@ func (dc *driftCollector) certificateFacts(record openbao.Host, reported report.
 // those files.
 func removalHint(host, profile string) string {
 	finalStep := `run "` + termsafe.Command("omen", "apply", "--prune", "--force", host) + `". Without SSH, run the host's join command with --force --remove=` + profile
-	var data struct{ Add string }
-	_, _ = toml.Decode(string(program.BuiltInProfile(profile)), &data) // a program without a built-in profile yields no lines
-	_, lines, _ := strings.Cut(strings.TrimSpace(data.Add), "\n")
-	if lines == "" {
-		return "remove the certificate from the service's own configuration. Then " + finalStep
-	}
-	lines = strings.NewReplacer("{directory}", "…", "{folder}", "…", "{name}", profile, "{combined}", profile+".pem").Replace(lines)
-	return "first, remove these lines from the service's own configuration:\n" + lines + "\nThen " + finalStep
+	return "remove the certificate from the service's own configuration. Then " + finalStep
 }

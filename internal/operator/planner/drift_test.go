@@ -217,12 +217,6 @@ func TestVersionWarningNeedsPossiblyOldAgent(t *testing.T) {
 	}
 }
 
-func TestRemovalHintListsConfigLines(t *testing.T) {
-	if got := removalHint("a", "haproxy"); !strings.Contains(got, "own configuration:\nbind :443 ssl crt …/haproxy.pem\nThen run") {
-		t.Error(got)
-	}
-}
-
 // TestInterruptedRenameKeepsNamesExclusive stops a rename after every possible number of
 // changes. No name may belong to two hosts at any point, and the next plan must reach the same
 // final state.

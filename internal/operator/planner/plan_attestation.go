@@ -61,7 +61,7 @@ func (p *hostPlanner) planAttestation(v visit, stored keylimestate.Record) {
 	case h.Attest == fleet.On && lacksPushPolicy(h, stored):
 		p.Add(h.LineOf("attest"), `name a runtime policy, such as attest = "base"`, "%s needs a policy, because a verifier in push mode requests no quote from a Keylime agent without one", h.Name)
 	case h.Attest == fleet.On && !p.getsRecord(v):
-		p.warnf(`%s cannot be added to Keylime yet. Run "omen apply" again after it has joined`, h.Name)
+		p.warnf(`%s cannot be added to Keylime yet. Apply the file again after it has joined`, h.Name)
 	case h.Attest == fleet.On:
 		if step := p.planKeylimeSettings(v, stored); !step.HasWork() {
 			p.recordAttestationDrift(stored)

@@ -182,7 +182,7 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 		{attest: false, status: keylimestate.Status{State: keylimestate.GivenUp, Agent: keylimestate.Agent{NoMTLS: true}}, want: "keylime_tenant -c update --uuid u"},
 		{attest: true, status: keylimestate.Status{State: keylimestate.GivenUp}, want: "omen-agent doctor"},
 		{attest: true, status: keylimestate.Status{State: keylimestate.TimedOut}, want: "omen-agent doctor"},
-		{attest: true, status: keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, want: "keylime_tenant -c regdelete --uuid b"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Duplicate, ExtraUUID: "b"}, want: "Delete a record that no host uses"},
 		{attest: true, status: keylimestate.Status{State: keylimestate.NotAdded, Cause: keylimestate.CauseNoPolicy},
 			want: "omen runtime-policy create base SOURCE"},
 	} {
@@ -193,7 +193,7 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 			record.Binding = &keylimestate.Binding{}
 		}
 		attestations := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: record}}).Keylime
-		if a := attestations.ForHost("auth", true); a.Command != tc.want || (a.Detail == "") != (tc.want == "") {
+		if a := attestations.ForHost("auth", true); !strings.Contains(a.Hint+a.Command, tc.want) || (a.Detail == "") != (tc.want == "") {
 			t.Errorf("%+v: got %+v, want %q", tc.status, *a, tc.want)
 		}
 		attestations.Poll.Stale = true

@@ -61,7 +61,7 @@ func (p *BootPlan) block(obstacle, hint string) {
 
 func (p *BootPlan) waitForLogin(obstacle string) {
 	p.NeedsLogin = true
-	p.block(obstacle, `wait for the host's next login, or run "omen-agent report" on it. Then run "omen apply" again`)
+	p.block(obstacle, `wait for the host's next login, or run "omen-agent report" on it. Then apply the file again`)
 }
 
 // blockRefusedBoot keeps a change of the mode from accepting a boot that the old mode has refused.
@@ -88,7 +88,7 @@ func (p *BootPlan) planSettings(wanted signedboot.Settings, current *signedboot.
 }
 
 func (p *BootPlan) planSigned(settings signedboot.Settings, record openbao.Host, lastBoot *openbao.BootVerdict) {
-	const retry = `, then run "omen apply" again. Or set boot = "monitor" for this host`
+	const retry = `, then apply the file again. Or set boot = "monitor" for this host`
 	switch {
 	case record.SignedBoot.IsEnforced():
 	case record.SignedBoot == nil || lastBoot == nil || lastBoot.Signed == nil:
@@ -157,7 +157,7 @@ func (p *hostPlanner) newBootPlan() *BootPlan {
 	isUnchecked := record.HasLoggedIn() && record.Boot == ""
 	if h.Boot == fleet.BootEnforce && boot.NeedsLogin && isUnchecked {
 		role := p.observed.Role
-		boot.block("the role "+role+" has no boot check", fmt.Sprintf(`run "%s", wait for the host's next login, then run "omen apply" again`,
+		boot.block("the role "+role+" has no boot check", fmt.Sprintf(`run "%s", wait for the host's next login, then apply the file again`,
 			termsafe.Command("bao", "write", p.observed.AuthPath+"/role/"+role, "secure_boot=monitor")))
 	}
 	return boot
@@ -180,7 +180,7 @@ func (p *hostPlanner) planBoot(v visit, boot *BootPlan) {
 	case p.isNew:
 	case !p.record.HasLoggedIn():
 		p.diff.UnenforcedBoots = append(p.diff.UnenforcedBoots, h.Name)
-		p.warnf(`the boot state of %s is not enforced yet. Run "omen apply" again after its first login`, h.Name)
+		p.warnf(`the boot state of %s is not enforced yet. Apply the file again after its first login`, h.Name)
 	default:
 		problem := fmt.Sprintf("boot = %q is not enforced: %s", h.Boot, boot.Obstacle)
 		p.diff.Drifts = append(p.diff.Drifts, &Drift{Host: h.Name, Problem: problem, Hint: boot.Hint, Differs: true})

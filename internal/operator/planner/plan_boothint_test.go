@@ -32,7 +32,7 @@ func TestBootPlanOmitsKernelOptions(t *testing.T) {
 func TestSignedBootIsNotActivatedOnVolatileOption(t *testing.T) {
 	const snapshot = "rootflags=subvol=@secret/.snapshots/7/snapshot"
 	for _, tc := range []struct{ option, allowed, hint string }{
-		{option: "root=LABEL=cloudimg-rootfs", hint: "update-grub"},
+		{option: "root=LABEL=cloudimg-rootfs", hint: "regenerated GRUB configuration"},
 		{option: "root=LABEL=other"},
 		{option: "ignition.firstboot", hint: "reboot the host"},
 		{option: "ignition.firstboot", allowed: "ignition.firstboot"},

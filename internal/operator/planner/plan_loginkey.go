@@ -120,7 +120,7 @@ func (p *hostPlanner) planEndOfLoginKey(recorded loginkey.Public) {
 
 func (p *hostPlanner) reportUnrecordedLoginKey() {
 	if p.record.IsBlocked() {
-		p.warnf(`%s has no login key yet, because it is %s. Run "omen apply" again once it is enabled`, p.host.Name, p.record.State)
+		p.warnf(`%s has no login key yet, because it is %s. Apply the file again once it is enabled`, p.host.Name, p.record.State)
 		return
 	}
 	drift := &Drift{

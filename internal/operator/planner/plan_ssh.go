@@ -151,7 +151,7 @@ func (c *comparison) gainsProgram(h *fleet.Host, name string) bool {
 func (p *hostPlanner) planVisit(v visit, roles *rolePlan) {
 	switch {
 	case v.upgrade != nil && !p.firstJoin:
-		p.addAction(Prepare, "upgrade omen-agent", PrepareMachine)
+		p.addAction(Prepare, "install the omen-agent package", PrepareMachine)
 	case v.connects:
 		p.addAction(Prepare, "", PrepareMachine)
 	}

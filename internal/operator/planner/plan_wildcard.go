@@ -85,7 +85,7 @@ func (p *hostPlanner) postponeWildcards(cert fleet.Certificate) []string {
 		return cert.Names
 	}
 	problem := fmt.Sprintf("%s: omen-agent is too old for the wildcard %s, or has not reported since its upgrade", cert.Name, strings.Join(added, ", "))
-	const hint = `upgrade the plugin, upgrade omen-agent with "omen apply --package FILE", and then run "omen apply" again`
+	const hint = `upgrade the plugin, upgrade omen-agent with "omen apply --package FILE", and then apply the file again`
 	replaced := lists.Filter(current, func(name string) bool { return coversName(added, name) })
 	names := lists.Union(lists.Subtract(cert.Names, added...), replaced...)
 	if len(names) == 0 && !p.options.Prune { // the role keeps these names anyway

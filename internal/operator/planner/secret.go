@@ -47,16 +47,19 @@ func DeletedSecret(states map[string]openbao.SecretState, host, name string) (pa
 	for _, candidate := range []string{fleet.HostSecretPath(host, name), fleet.SharedSecretPath(name)} {
 		if states[candidate].IsDeleted {
 			path = "kv/" + candidate
-			return path, fmt.Sprintf(`list its versions with "%s", and restore a good version with "%s". Or store a new value at that path, with all its keys`,
-				termsafe.Command("bao", "kv", "metadata", "get", path), termsafe.Command("bao", "kv", "rollback", "-version=NUMBER", path))
+			return path, fmt.Sprintf(`list its versions with "%s". A version that was deleted by accident can be undeleted: see "Restore an earlier value" in the manual`,
+				termsafe.Command("bao", "kv", "metadata", "get", path))
 		}
 	}
 	return "", ""
 }
 
-// KVUpgradeHint states the consequences first, because other programs may depend on a kv/ of version 1.
+// KVUpgradeHint states only the consequences, because other programs may depend on a kv/ of version 1.
 const KVUpgradeHint = "an upgrade cannot be undone, and breaks the mount's other clients until they and their policies use kv/data/PATH instead of kv/PATH. " +
-	`If there are none, or they are ready, run "bao kv enable-versioning kv"`
+	`See "Store the secret" in the manual`
+
+// KVMissingHint is the hint for a missing kv/. A new mount would take the path from a mount that was moved.
+const KVMissingHint = `hosts read their secrets only from a KV version 2 mount at that path. See "Store the secret" in the manual`
 
 // isKnownMissing reports whether a path below kv/ was checked and has no value.
 func (o *Observed) isKnownMissing(path string) bool {
@@ -73,7 +76,7 @@ func (c *comparison) checkSecrets() {
 			to := fleet.HostSecretPath(h.Name, name)
 			switch {
 			case c.observed.KV == openbao.KVMissing:
-				c.Add(h.LineOf("secrets"), "create it: bao secrets enable -path=kv kv-v2", "%s has secrets, but there is no KV mount at kv/", h.Name)
+				c.Add(h.LineOf("secrets"), KVMissingHint, "%s has secrets, but there is no KV mount at kv/", h.Name)
 				return
 			case c.observed.KV == openbao.KVVersion1:
 				c.Add(h.LineOf("secrets"), KVUpgradeHint, "%s has secrets, but the KV mount at kv/ has version 1 instead of 2", h.Name)
@@ -110,7 +113,7 @@ func (dc *driftCollector) compareSecrets(r *report.Report) {
 				dc.addDrift(false, hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
 				continue
 			}
-			dc.addDrift(false, "store one: "+termsafe.Command("bao", "kv", "put", "kv/"+hostPath, "KEY=VALUE"), "the secret %s has no value yet", name)
+			dc.addDrift(false, "the host reads it from kv/"+hostPath+", or else from kv/"+fleet.SharedSecretPath(name)+`. See "Store the secret" in the manual`, "the secret %s has no value yet", name)
 		case condition.SecretUnusable:
 			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
 		case condition.SecretServiceFault:

@@ -60,8 +60,8 @@ shift 2; exec "$@"`)
 	}
 }
 
-// The ssh process for a jump host does not inherit omen's options. It still must not prompt, and
-// its error must be reported.
+// The ssh process for a jump host does not inherit omen's options. It still must not prompt. ssh hides
+// its error, so the hint has the command that shows it.
 func TestUnknownJumpHostFailsWithoutPrompt(t *testing.T) {
 	server := startSSHServer(t)
 	server.appendClientConfig(t, fmt.Sprintf("Host behind\nHostName 127.0.0.1\nProxyJump jump\nHost jump\nHostName localhost\nAddressFamily inet\nPort %d\n", server.host.SSH.Port))
@@ -70,7 +70,7 @@ func TestUnknownJumpHostFailsWithoutPrompt(t *testing.T) {
 	t.Setenv("SSH_ASKPASS_REQUIRE", "force")
 	server.host.SSH.Host = "behind"
 	_, err := newHostRunner(server.host).run(t.Context(), nil, []string{"true"})
-	checkError(t, err, "Host key verification failed", "verify and store the host key")
+	checkError(t, err, "Connection closed", "check that you can log in")
 	if _, err := os.Stat(server.binDir + "/ask.asked"); err == nil {
 		t.Error("ssh has asked a question")
 	}
@@ -85,8 +85,8 @@ func TestCommandErrorExtractsMessageAndHint(t *testing.T) {
 		{100, strings.Repeat("Reading\n", 50) + " package architecture (arm64) does not match\nErrors were encountered\n x.deb\nE: dpkg failed\n", "architecture (arm64)", ""},
 		{1, "sudo: sorry, you must have a tty to run sudo\n", "tty", "Defaults:ada !requiretty"},
 		{1, "sudo-rs: interactive authentication is required\n", "sudo-rs", "without a password"},
-		{7, "** WARNING: connection is not using a post-quantum key exchange algorithm.\n", "web3: exit code 7", ""},
-		{3, "level=WARN msg=slow\nomen-agent: error: refused\nGoodbye\n", "web3: refused", ""},
+		{7, "** WARNING: connection is not using a post-quantum key exchange algorithm.\n", "exit code 7", ""},
+		{3, "level=WARN msg=slow\nomen-agent: error: refused\nGoodbye\n", "refused", ""},
 		{255, "ada@web3: Permission denied (publickey).\n", "denied", "ssh_user"},
 	} {
 		checkError(t, newCommandError(runner, outcome{code: tc.code, stderr: tc.stderr}), tc.wantMessage, tc.wantHint)

@@ -23,8 +23,7 @@ type connection struct {
 }
 
 // newConnection decides how to share a login, without connecting. The operator's own sharing comes first.
-func newConnection(ctx context.Context, destination []string) connection {
-	config := readConfig(ctx, destination...)
+func newConnection(ctx context.Context, config map[string]string, destination []string) connection {
 	switch {
 	case config["controlpath"] == "":
 		if readConfigWithDefault(ctx, "ControlPath unset", destination...)["controlpath"] == "" {
@@ -81,12 +80,11 @@ func (c *connection) keepOpen(ctx context.Context) {
 	c.lease = lease
 }
 
-// sharingFailurePattern matches what ssh prints if it cannot create the socket, or if a jump host or
-// ProxyCommand has failed. Under ControlPersist, ssh discards the message of such a proxy.
-var sharingFailurePattern = regexp.MustCompile(`muxserver_listen|unix_listener|new control master|_exchange_identification|closed by UNKNOWN|UNKNOWN port \d+: `)
+// sharingFailurePattern matches what ssh prints if it cannot create the socket.
+var sharingFailurePattern = regexp.MustCompile(`muxserver_listen|unix_listener|new control master`)
 
-// mayHaveCaused reports whether a separate login might succeed, or show the reason for a failure. That
-// excludes a refused login, because every further attempt counts towards a ban.
+// mayHaveCaused reports whether a separate login might succeed. That excludes a login that the host or a
+// jump host may have refused, because every further attempt counts towards a ban.
 func (c *connection) mayHaveCaused(e *Error) bool {
 	if c.dir == "" || !e.notStarted || e.Code != exitSSHFailed {
 		return false

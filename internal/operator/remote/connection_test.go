@@ -100,7 +100,7 @@ func TestServerRefusesSecondSession(t *testing.T) {
 	must.Get(output.Read(make([]byte, 1)))(t)
 	runThreeCommands(t, runner)
 	_, err := runner.runScript(t.Context(), nil, "echo no space >&2; exit 7")
-	checkError(t, err, runner.String()+": no space", "")
+	checkError(t, err, "no space", "")
 }
 
 func TestServerRefusesAllSessions(t *testing.T) {

@@ -4,6 +4,7 @@ package remote
 
 import (
 	"cmp"
+	"errors"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,20 +20,30 @@ const exitSSHFailed = 255
 
 // Error describes a command that failed on a host.
 type Error struct {
-	Machine string
 	Code    int    // exit code; 255 means that ssh itself failed
 	Message string // reason from the output, as a single line
 
 	notStarted bool
+	output     []string // the lines of another program's output with which Message ends
 }
 
-// Error returns the host and the reason, or the exit code if there is no reason.
+// Error returns the reason, or the exit code if there is no reason. The caller names the host.
 func (e *Error) Error() string {
-	if e.notStarted && e.Code != exitSSHFailed && !isSudoMessage(e.Message) {
-		return e.Machine + ": the host did not run omen's command (exit code " + strconv.Itoa(e.Code) + "): " + cmp.Or(e.Message, "it printed nothing")
+	exitCode := "exit code " + strconv.Itoa(e.Code)
+	isOnlyOutput := len(e.output) > 1 && e.Message == strings.Join(e.output, " ")
+	switch {
+	case e.notStarted && e.Code != exitSSHFailed && !isSudoMessage(e.Message):
+		return "the host did not run omen's command (" + exitCode + "): " + cmp.Or(e.Message, "it printed nothing")
+	case isOnlyOutput && e.Code == exitSSHFailed:
+		return "ssh has failed: " + e.Message
+	case isOnlyOutput:
+		return exitCode + ": " + e.Message
 	}
-	return e.Machine + ": " + cmp.Or(e.Message, "exit code "+strconv.Itoa(e.Code))
+	return cmp.Or(e.Message, exitCode)
 }
+
+// Unwrap returns the output that [termsafe.Error] prints as separate lines.
+func (e *Error) Unwrap() error { return &termsafe.OutputError{Lines: e.output} }
 
 // Is makes the error match [ErrManualJoin] if ssh failed, sudo rejected the command, or the host's
 // agent.toml was written manually.
@@ -54,14 +65,16 @@ func isSudoMessage(line string) bool {
 // the output.
 func newCommandError(runner *hostRunner, result outcome) error {
 	var agentError, hint string
-	var sudoLines, otherLines []string
+	var agentLines, sudoLines, otherLines []string
 	for _, line := range printableLines(result.stderr) {
 		switch {
 		case strings.HasPrefix(line, "** "), strings.Contains(line, "unable to resolve host"): // warnings from ssh and sudo
 		case strings.HasPrefix(line, "omen-agent: hint: "):
-			hint = runner.String() + " says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
+			hint = "the host says: " + strings.TrimPrefix(line, "omen-agent: hint: ")
 		case strings.HasPrefix(line, "omen-agent: error: "):
 			agentError = strings.TrimPrefix(line, "omen-agent: error: ")
+		case agentError != "" && strings.HasPrefix(line, termsafe.OutputPrefix):
+			agentLines = append(agentLines, strings.TrimPrefix(line, termsafe.OutputPrefix))
 		case result.code == 1 && isSudoMessage(line):
 			sudoLines = append(sudoLines, line)
 		default:
@@ -76,20 +89,23 @@ func newCommandError(runner *hostRunner, result outcome) error {
 		// A master in the background cannot print why it has exited.
 		otherLines = append(otherLines, "the connection was lost, or the command was killed")
 	}
-	e := &Error{Machine: runner.String(), Code: result.code, notStarted: result.notStarted}
-	e.Message = cmp.Or(agentError, strings.Join(lastLines(sudoLines), "; "), strings.Join(otherLines, "; "))
+	e := &Error{Code: result.code, notStarted: result.notStarted}
+	switch {
+	case agentError != "":
+		e.output = lastLines(agentLines)
+		e.Message = termsafe.WithLines(errors.New(agentError), e.output).Error()
+	case len(sudoLines) > 0:
+		e.output = lastLines(sudoLines)
+		e.Message = strings.Join(e.output, " ")
+	default:
+		e.output = otherLines
+		e.Message = strings.Join(e.output, " ")
+	}
 	return &errhint.Error{Err: e, Hint: cmp.Or(hint, hintFor(runner, e))}
 }
 
 // printableLines returns the lines of a host's output that are not empty, escaped and shortened.
-func printableLines(output string) (lines []string) {
-	for line := range strings.Lines(output) {
-		if line = termsafe.ShortLine(line, maxMessageBytes); line != "" {
-			lines = append(lines, line)
-		}
-	}
-	return lines
-}
+func printableLines(output string) []string { return termsafe.SplitLines(output, maxMessageBytes) }
 
 func lastLines(lines []string) []string { return lines[max(0, len(lines)-maxMessageLines):] }
 
@@ -103,6 +119,8 @@ func hintFor(runner *hostRunner, e *Error) string {
 	switch {
 	case e.needsTerminal():
 		return `omen needs the "script" program from util-linux on the host to give sudo a terminal. Install it, or use visudo to add the line Defaults:` + runner.target.User + " !requiretty"
+	case runner.local && isSudoMessage(e.Message):
+		return `omen needs root on this machine, and cannot ask for your password. Run "sudo -v" in this terminal first`
 	case e.notStarted && expiryPattern.MatchString(e.Message):
 		return "renew the password or account of " + runner.target.User + " on the host, or set another ssh_user in the fleet file. To change the password, log in: " + sshLoginCommand(runner.target)
 	case isSudoMessage(e.Message):
@@ -112,6 +130,8 @@ func hintFor(runner *hostRunner, e *Error) string {
 			runner.target.User + ", this must print uid=0:\n" + sshLoginCommand(runner.target) + " " + idCommand(runner.target)
 	case runner.local || e.Code != exitSSHFailed:
 		return ""
+	case strings.Contains(e.Message, "Host key verification failed") && runner.discardsHostKeys:
+		return "omen connects only to hosts whose keys are stored, but your SSH configuration has UserKnownHostsFile /dev/null for this host"
 	case strings.Contains(e.Message, "Host key verification failed"):
 		return "log in once yourself to verify and store the host key: " + sshLoginCommand(runner.target)
 	case strings.Contains(e.Message, "Permission denied"):

@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 func TestErrorShowsWhyCommandNeverStarted(t *testing.T) {
@@ -31,7 +33,7 @@ func TestErrorShowsWhyCommandNeverStarted(t *testing.T) {
 		{name: "expired", login: "echo Password change required but no TTY available. >&2; exit 1", want: "change required", wantHint: "renew the password"},
 		{name: "no sudoer", login: runCommand, sudo: "echo ada is not in the sudoers file. >&2; exit 1", want: "sudoers", wantHint: "sudo -n id"},
 		{name: "expired for sudo", login: runCommand, sudo: "printf 'sudo: %s\n' 'Account or password is expired' 'a password is required' >&2; exit 1", want: "is expired", wantHint: "renew the password"},
-		{name: "started", login: runCommand, sudo: `shift 2; exec "$@"`, want: server.host.SSH.String() + ": no space"},
+		{name: "started", login: runCommand, sudo: `shift 2; exec "$@"`, want: "no space"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			server.installScript(t, "forced", tc.login)
@@ -50,5 +52,29 @@ func TestHintChecksLoginShell(t *testing.T) {
 	server.installScript(t, "forced", `eval "$SSH_ORIGINAL_COMMAND"`)
 	if output, err := exec.Command("sh", "-c", command).Output(); !strings.Contains(string(output), "uid=0") {
 		t.Errorf("%s: %q, %v", command, output, err)
+	}
+}
+
+func TestHintNamesCauseAtHand(t *testing.T) {
+	for want, tc := range map[string]struct {
+		runner *hostRunner
+		result outcome
+	}{
+		"sudo -v":                      {&hostRunner{local: true}, outcome{code: 1, stderr: "sudo: a password is required\n"}},
+		"UserKnownHostsFile /dev/null": {&hostRunner{discardsHostKeys: true}, outcome{code: exitSSHFailed, stderr: "Host key verification failed.\n"}},
+	} {
+		if hint := errhint.Of(newCommandError(tc.runner, tc.result)); !strings.Contains(hint, want) {
+			t.Errorf("got %q, want %q", hint, want)
+		}
+	}
+}
+
+func TestErrorKeepsLinesOfProgramOutput(t *testing.T) {
+	stderr := "omen-agent: error: reload nginx: exit status 1\n  | line 1\n  | line \x1b[2J2\nomen-agent: hint: look\n"
+	err := fmt.Errorf("web3: %w", newCommandError(new(hostRunner), outcome{code: 8, stderr: stderr}))
+	var text strings.Builder
+	termsafe.Fprintf(&text, "%s", termsafe.Error(err, "  "))
+	if want := "web3: reload nginx: exit status 1\n  | line 1\n  | line \uFFFD[2J2"; text.String() != want {
+		t.Errorf("got %q, want %q", text.String(), want)
 	}
 }

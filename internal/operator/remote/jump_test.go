@@ -40,7 +40,7 @@ func TestUnknownJumpHostOnTerminal(t *testing.T) {
 	const childEnv = "OMEN_TEST_ON_TERMINAL"
 	if os.Getenv(childEnv) != "" {
 		_, err := newHostRunner(&fleet.Host{SSH: fleet.SSHTarget{User: "root", Host: "behind"}}).run(t.Context(), nil, []string{"true"})
-		checkError(t, err, "Host key verification failed", "verify and store the host key")
+		checkError(t, err, "Connection closed", "check that you can log in")
 		return
 	}
 	server := startSSHServer(t)

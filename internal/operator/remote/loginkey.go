@@ -25,10 +25,10 @@ func (c *Client) EnsureLoginKey(ctx context.Context, h *fleet.Host) (*Identity, 
 	}
 	identity := new(Identity)
 	if err := json.Unmarshal(output, identity); err != nil {
-		return nil, fmt.Errorf("%s: cannot read the output of omen-agent identity: %w", runner, err)
+		return nil, fmt.Errorf("cannot read the output of omen-agent identity: %w", err)
 	}
 	if identity.TPM.Check() != nil || identity.LoginKey.Check() != nil {
-		return nil, fmt.Errorf("%s: omen-agent identity returned the TPM ID %.80q and the login key %.80q", runner, identity.TPM, identity.LoginKey)
+		return nil, fmt.Errorf("omen-agent identity returned the TPM ID %.80q and the login key %.80q", identity.TPM, identity.LoginKey)
 	}
 	return identity, nil
 }

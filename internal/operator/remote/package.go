@@ -227,7 +227,7 @@ func (c *Client) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from s
 	case err != nil && !errors.Is(err, errNoPackage):
 		return "", err
 	case agent.version == "":
-		return "", errhint.Errorf("if the host was reinstalled, set it up again: "+applyCommand, "%s: %w", runner, ErrNoAgent)
+		return "", errhint.Errorf("if the host was reinstalled, set it up again: "+applyCommand, "%w", ErrNoAgent)
 	case !exact && known && order > 0:
 		return "", nil
 	case err != nil:

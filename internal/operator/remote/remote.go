@@ -117,7 +117,7 @@ func (c *Client) Identify(ctx context.Context, h *fleet.Host) (*Identity, error)
 		err = identity.TPM.Check()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: omen-agent identity did not return a TPM ID: %w", runner, termsafe.WithOutput(err, string(output)))
+		return nil, fmt.Errorf("omen-agent identity did not return a TPM ID: %w", termsafe.WithOutput(err, string(output)))
 	}
 	return identity, nil
 }
@@ -159,7 +159,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 		} `json:"not_proven"`
 	}
 	if err := json.Unmarshal(output, &result); err != nil {
-		return nil, false, fmt.Errorf("%s: cannot read the output of omen-agent join: %w", runner, termsafe.WithOutput(err, string(output)))
+		return nil, false, fmt.Errorf("cannot read the output of omen-agent join: %w", termsafe.WithOutput(err, string(output)))
 	}
 	served = make([]InstalledCertificate, 0, len(result.Certificates))
 	for _, cert := range result.Certificates {
@@ -167,7 +167,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 			cert.CommonName = "root" // a push agent gets only a root CA, which has no DNS name
 		}
 		if _, problem := fleet.NormalizeCertificateName(cert.CommonName); problem != "" && cert.CommonName != "" || !certificateNamePattern.MatchString(cert.Name) {
-			return nil, false, fmt.Errorf("%s: omen-agent join returned the name %.80q for the certificate %.80q", runner, cert.CommonName, cert.Name)
+			return nil, false, fmt.Errorf("omen-agent join returned the name %.80q for the certificate %.80q", cert.CommonName, cert.Name)
 		}
 		installed := InstalledCertificate{Certificate: cert.Name, CommonName: cert.CommonName, NotAfter: cert.NotAfter, Observed: result.Observed[cert.Name]}
 		installed.KeptReason = termsafe.ShortLine(result.Kept[cmp.Or(result.Profiles[cert.Name], cert.Name)], maxMessageBytes)

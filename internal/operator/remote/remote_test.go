@@ -84,7 +84,7 @@ func TestIdentify(t *testing.T) {
 	shopHost.Programs[0].Name = "shop"
 	_, err = client.Identify(t.Context(), &shopHost)
 	file := filepath.Join(filepath.Dir(config), "profiles/shop.toml")
-	checkError(t, err, ": unknown profile shop", "create a profile for it in "+file+", then run the command again")
+	checkError(t, err, "unknown profile shop", "create a profile for it in "+file+", then run the command again")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte("[service]\nprobe = \"127.0.0.1:8443\"\n"), 0o600))
 	_, err = client.Identify(t.Context(), &shopHost)
@@ -112,7 +112,7 @@ echo '{"certificates":[{"name":"nginx","common_name":"web3.test","not_after":"20
 	}
 	server.installScript(t, "omen-agent", `echo 'omen-agent: error: attest: refused' >&2; echo 'omen-agent: hint: look there' >&2; exit 3`)
 	_, _, err = client.Join(t.Context(), &host, argv)
-	checkError(t, err, "root@127.0.0.1:"+fmt.Sprint(host.SSH.Port)+": attest: refused", "look there")
+	checkError(t, err, "attest: refused", "look there")
 	var remoteErr *Error
 	if !errors.As(err, &remoteErr) || remoteErr.Code != 3 || errors.Is(err, ErrManualJoin) {
 		t.Errorf("%#v", err)
@@ -147,7 +147,7 @@ func TestJoinSanitizesHostOutput(t *testing.T) {
 	}
 	server.installScript(t, "omen-agent", `printf 'omen-agent: hint: run this\033]52;c;aWQ=\007\nomen-agent: error: no\r\033[1A\n' >&2; exit 3`)
 	_, _, err = client.Join(t.Context(), server.host, argv)
-	checkError(t, err, ": no \uFFFD[1A", fmt.Sprintf("root@127.0.0.1:%d says: run this\uFFFD]52", server.host.SSH.Port))
+	checkError(t, err, "no \uFFFD[1A", "the host says: run this\uFFFD]52")
 }
 
 // TestRunQuotesArguments checks that arguments with shell metacharacters reach the remote command
@@ -233,7 +233,7 @@ func TestCommandErrorParsesSudoOutput(t *testing.T) {
 		"rpm: no space":                              "sudo: unable to resolve host web3\nrpm: no space\n",
 	} {
 		err := newCommandError(runner, outcome{code: 1, stderr: stderr})
-		if !strings.HasSuffix(err.Error(), ": "+want) || strings.Contains(errhint.Of(err), "without a password") != strings.HasPrefix(want, "sudo:") {
+		if err.Error() != want || strings.Contains(errhint.Of(err), "without a password") != strings.HasPrefix(want, "sudo:") {
 			t.Errorf("%v, hint %q", err, errhint.Of(err))
 		}
 	}

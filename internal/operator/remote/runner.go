@@ -5,8 +5,8 @@ package remote
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 	"sync"
@@ -20,10 +20,11 @@ type hostRunner struct {
 	local  bool
 	onWait func(name string) // may be nil
 
-	mu         sync.Mutex // held while a command runs
-	requireTTY bool       // set once sudo has demanded a terminal
-	connection connection
-	configure  sync.Once // sets connection before the first command
+	mu               sync.Mutex // held while a command runs
+	requireTTY       bool       // set once sudo has demanded a terminal
+	connection       connection
+	discardsHostKeys bool      // whether the operator's ssh_config stores no host keys
+	configure        sync.Once // sets connection and discardsHostKeys before the first command
 }
 
 func newHostRunner(h *fleet.Host) *hostRunner {
@@ -74,7 +75,11 @@ func (runner *hostRunner) run(ctx context.Context, input io.ReadSeeker, args []s
 	runner.mu.Lock()
 	defer runner.mu.Unlock()
 	if !runner.local {
-		runner.configure.Do(func() { runner.connection = newConnection(ctx, runner.destination()) })
+		runner.configure.Do(func() {
+			config := readConfig(ctx, runner.destination()...)
+			runner.discardsHostKeys = config["userknownhostsfile"] == os.DevNull
+			runner.connection = newConnection(ctx, config, runner.destination())
+		})
 	}
 	for {
 		output, err := runner.runOnce(ctx, input, args)
@@ -118,7 +123,7 @@ func (runner *hostRunner) runOnce(ctx context.Context, input io.Reader, args []s
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case stdout.overflowed:
-		return nil, fmt.Errorf("%s: %w", runner, errOutputTooLong)
+		return nil, errOutputTooLong
 	case errors.Is(err, exec.ErrWaitDelay): // the command has succeeded, but a master under "ssh -v" keeps stderr
 	case err != nil && !errors.As(err, new(*exec.ExitError)):
 		return nil, err

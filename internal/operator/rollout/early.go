@@ -25,7 +25,7 @@ func (a *applier) runEarlyPhases(bao *openbao.Client, diff *planner.Diff) error 
 		errs := openbao.ParallelMap(diff.Hosts, func(d *planner.HostDiff) error { return a.runEarlyPhase(bao, d, phase) })
 		failed := slices.IndexFunc(errs, func(err error) bool { return err != nil })
 		if phase == planner.Release && failed >= 0 {
-			releaseErr = errhint.Errorf("run \"omen apply\" again to continue",
+			releaseErr = errhint.Errorf("run the same command again to continue",
 				"no names were granted, because the names that move away from %s could not be removed: %w", diff.Hosts[failed].Host, errs[failed])
 		}
 	}

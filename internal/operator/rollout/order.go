@@ -20,7 +20,7 @@ func (a *applier) applyHosts(bao *openbao.Client, pending []*planner.HostDiff) e
 	for len(pending) > 0 {
 		wave := a.nextWave(pending)
 		for _, r := range a.applyConcurrently(bao, wave) {
-			if !r.isUpdated() {
+			if !r.IsUpdated() {
 				a.unchangedHosts = append(a.unchangedHosts, r.Host)
 			}
 			if (r.Err != nil || r.HeldBack) && a.isKeylimeServer(r.Host) {

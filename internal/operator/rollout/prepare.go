@@ -60,8 +60,7 @@ func (a *applier) checkTPM(h *fleet.Host, name string, id attest.TPMID) (err err
 		err = errhint.Errorf(unbanHint(a.bannedTPMs[id], id, a.observed.Hosts[owner]), "%s has the TPM %s, which this apply has just banned as the previous TPM of %s", h.SSH, id, owner)
 	case owner == name:
 	case owner != "":
-		err = errhint.Errorf("check ssh and address of both hosts in the fleet file. If the host was renamed, add was = \""+owner+"\" to its table. If the old host is gone, remove it: "+termsafe.Command("omen", "remove", owner),
-			"%s has the same TPM as host %s", h.SSH, owner)
+		err = errhint.Errorf(planner.SharedTPMHint(a.Fleet, owner), "%s has the same TPM as host %s", h.SSH, owner)
 	case h.TPM != "":
 		err = errhint.Errorf("correct tpm, ssh or address in the fleet file", "%s has the TPM %s, but the fleet file lists a different one", h.SSH, id)
 	case enrolled:

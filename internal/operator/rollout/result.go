@@ -34,6 +34,7 @@ type Result struct {
 	SkippedChanges []string `json:"left,omitempty"`        // OpenBao requests that were planned but not applied
 	Error          string   `json:"error,omitempty"`
 	Err            error    `json:"-"`
+	SSHCause       error    `json:"-"` // the error behind SSHError
 
 	HeldBack bool `json:"held_back,omitempty"` // whether omen has skipped the host, so that it keeps serving a moved name
 
@@ -55,7 +56,8 @@ func newResult(d *planner.HostDiff) *Result {
 	return &Result{Host: d.Host, TPM: d.TPM, attempts: map[*planner.Step]attempt{}}
 }
 
-func (r *Result) isUpdated() bool { return r.Err == nil && r.SSHError == "" && !r.HeldBack }
+// IsUpdated reports whether the host has neither failed nor been skipped.
+func (r *Result) IsUpdated() bool { return r.Err == nil && r.SSHError == "" && !r.HeldBack }
 
 // summarize derives what is in effect, and what is not, from the steps that have run.
 func (r *Result) summarize(steps planner.Steps) {
@@ -78,7 +80,7 @@ func (r *Result) summarize(steps planner.Steps) {
 		case step.Sentence == "":
 		case !hasStarted, outcome.isDenied(step):
 			r.NotDone = append(r.NotDone, step.Sentence)
-		case r.isUpdated():
+		case r.IsUpdated():
 		case step.Action == planner.PrepareMachine && r.Upgraded != nil: // even if the check of the TPM has failed
 			r.Done = append(r.Done, step.Sentence)
 		case outcome.err != nil:
@@ -131,5 +133,5 @@ func CollectErrors(results []*Result) error {
 		return nil
 	}
 	slices.Sort(rolloutErr.Hosts)
-	return errhint.Errorf("fix the errors above, then run \"omen apply\" again to continue", "%w", rolloutErr)
+	return errhint.Errorf("fix the errors above, then run the same command again to continue", "%w", rolloutErr)
 }

@@ -31,6 +31,7 @@ func (a *applier) runLateSteps(bao *openbao.Client, d *planner.HostDiff, r *Resu
 			return err
 		case errors.Is(err, remote.ErrManualJoin) && !d.SSHRequired:
 			r.SSHError = err.Error()
+			r.SSHCause = err
 		case d.RunsJoin(), errors.Is(err, errOtherNamespace):
 			return err
 		case d.Steps.Has(planner.RecordLoginKey): // the host must gain nothing that is meant only for root
@@ -60,7 +61,7 @@ func (a *applier) runStep(bao *openbao.Client, d *planner.HostDiff, step *planne
 	}
 	r.attempts[step] = attempt{left: left, err: err}
 	if openbao.IsResponseError(err) && r.TPM != "" && strings.Contains(err.Error(), "tombstone/"+string(r.TPM)) {
-		return errhint.Errorf("this TPM is banned. To let it enrol again, run: "+termsafe.Command("omen", "unban", string(r.TPM)), "%w", err)
+		return errhint.Errorf("this TPM is banned. Only if you know why, and trust the machine, lift the ban: "+termsafe.Command("omen", "unban", string(r.TPM)), "%w", err)
 	}
 	return err
 }

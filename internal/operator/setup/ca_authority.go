@@ -46,7 +46,7 @@ func readAuthorities(bao *openbao.Client, f openbao.Fleet) (authorities []*autho
 		}
 		a.read(bao)
 		if a.signer() == nil {
-			bao.Failf(`run "omen init" to create one`, "%s has no CA", a.mount)
+			bao.Failf(openbao.UnusableCAHint, "%s has no CA", a.mount)
 		} else if !slices.ContainsFunc(roots, func(root *x509.Certificate) bool { return slices.Contains(a.descendants(root), a.signer()) }) {
 			bao.Failf(RootMismatchHint(a.mount), "the CA of %s does not chain to a root in the join document", a.mount)
 		}

@@ -10,7 +10,6 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // A CA of the fleet may have clients other than omen-agent. They send no reports, so a rotation
@@ -97,11 +96,6 @@ func issuesFrom(role *pkirole.Role, ca *openbao.CA) bool {
 		return ca.Default
 	}
 	return ref == ca.ID || ref == ca.Name
-}
-
-// UnpinCommand returns the command that makes one of [Rotation.PinnedRoles] issue from the new CA.
-func UnpinCommand(role string) string {
-	return termsafe.Command("bao", "patch", role, "issuer_ref=default")
 }
 
 // separateRootIssuer returns the issuer that holds the old root's key, or nil if that key is offline or

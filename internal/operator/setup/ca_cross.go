@@ -73,7 +73,7 @@ func (r *Rotation) awaitOfflineSignature(a *authority) {
 		return
 	}
 	hint := strings.Join([]string{
-		`sign the new root on the machine that has the old root's key, import the result, then run "omen ca replace" again:`,
+		`sign the new root on the machine that has the old root's key, import the result, then run the same command again:`,
 		withFieldFlag("certificate", termsafe.Command("bao", "read", next.Path()+"/json")) + " > new-root.pem",
 		"echo authorityKeyIdentifier=keyid > cross.ext",
 		"openssl x509 -in new-root.pem -CA OLD-ROOT.pem -CAkey OLD-ROOT.key -preserve_dates " +

@@ -190,8 +190,8 @@ func (r *Rotation) noteUnrecordedRoots(a *authority, mount, name string) {
 	for _, ca := range a.cas {
 		c := ca.Certificate()
 		if (ca.Mount == mount || ca.Mount == a.mount) && ca.KeyID != "" && x509util.IsSelfSignedCA(c) && c.Subject.CommonName == name {
-			r.Notef("%s already has a root %q, which omen has not recorded and will not use. If an interrupted run left it, delete it: %s",
-				ca.Mount, name, openbao.Delete(ca.Path()))
+			r.Notef("%s already has a root %q, which omen has not recorded and will not use. An interrupted run may have left it, as %s",
+				ca.Mount, name, ca.Path())
 		}
 	}
 }

@@ -75,7 +75,7 @@ func Init(bao *openbao.Client, opts InitOptions) (*plan.Plan, ServerStatus) {
 	i := &initializer{Plan: &plan.Plan{Bao: bao}, opts: opts, defaultChains: map[string][]*x509.Certificate{}, newRootMounts: map[string]string{}}
 	for _, phase := range []func(){
 		i.checkServer, i.checkNodes, i.planAuthMethod, i.findAddresses, i.planConfig, i.planRole,
-		i.readCAs, i.planPKI, i.planKeylime, i.checkListeners, i.planDocument, i.planPolicies,
+		i.readCAs, i.planPKI, i.planKeylime, i.warnAboutNewRoots, i.checkListeners, i.planDocument, i.planPolicies,
 	} {
 		if bao.Err() == nil && !i.HasDeferredSteps {
 			phase()
@@ -91,9 +91,9 @@ func (i *initializer) checkServer() {
 	i.server = openbao.Get[ServerStatus](i.Bao.WithNamespace(""), "sys/seal-status")
 	switch s := i.server; {
 	case !s.Initialized:
-		i.Bao.Failf("initialize it: bao operator init", "OpenBao at %s is not initialized", i.Bao.Address)
+		i.Bao.Failf(openbao.UninitializedHint, "OpenBao at %s is not initialized", i.Bao.Address)
 	case s.Sealed && s.AutoUnseal:
-		i.Bao.Failf("restart it to unseal it: systemctl restart openbao.service", "OpenBao at %s is sealed", i.Bao.Address)
+		i.Bao.Failf("it uses auto-unseal, so an administrator has sealed it, or its seal has failed. Its log says which", "OpenBao at %s is sealed", i.Bao.Address)
 	case s.Sealed:
 		i.Bao.Failf("unseal it: bao operator unseal", "OpenBao at %s is sealed", i.Bao.Address)
 	case baoversion.IsVault(s.Version) || i.Bao.IsVault():

@@ -98,14 +98,10 @@ func (i *initializer) checkExpiry(path string) {
 	}
 	message := fmt.Sprintf("the default issuer of %s, %q, expired at %s", path, x509util.CommonName(chain[0]), termsafe.Time(chain[0].NotAfter))
 	if path == i.current.PKI.Path {
-		i.Notef(`%s, so no host can renew. "omen status" shows the remedy`, message)
+		i.Notef("%s, so no host can renew: %s", message, openbao.UnusableCAHint)
 		return
 	}
-	hint := "make a valid issuer the mount's default, or " + i.separateMountHint(path)
-	if successor := i.Bao.Child().Successor(chain[0], path, i.mounts.PathsOfType("pki")); successor != nil {
-		hint = successor.Advice() + ": " + successor.MakeDefaultCommand()
-	}
-	i.Bao.Failf(hint, "%s", message)
+	i.Bao.Failf(openbao.UnusableCAHint, "%s", message)
 }
 
 // noteExpiry adds a note about the first CA of a mount that expires within 180 days. A root that
@@ -116,11 +112,8 @@ func (i *initializer) noteExpiry(path string) {
 	if idx < 0 {
 		return
 	}
-	advice := "Replace it before then: omen ca replace"
-	if isForeignMount(i.mounts, path) && len(foreignRoutes(i.Bao.Child(), path)) > 0 {
-		advice = `Renew it before then, and run "omen init" again` // a rotation would force a new root on the other clients
-	}
-	i.Notef("%q expires at %s. %s", x509util.CommonName(chain[idx]), termsafe.Time(chain[idx].NotAfter), advice)
+	i.Notef(`%q expires at %s, and no host can renew after that. See "The CA cannot issue certificates" in the manual`,
+		x509util.CommonName(chain[idx]), termsafe.Time(chain[idx].NotAfter))
 }
 
 // planKeylime plans a separate CA for Keylime clients, because every certificate from that CA

@@ -55,7 +55,7 @@ func (i *initializer) notePinnedListeners() {
 	for _, chain := range i.listenerChains {
 		if leaf := chain[0]; !bytes.Equal(leaf.RawSubject, leaf.RawIssuer) {
 			i.Notef(`hosts stop renewing when OpenBao's certificate is renewed, because BAO_CACERT has that certificate itself. ` +
-				`Point BAO_CACERT at a file with only its root CA, and run "omen init" again`)
+				`Point BAO_CACERT at a file with only its root CA, and run the same command again`)
 			return
 		}
 	}

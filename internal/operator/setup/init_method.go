@@ -23,7 +23,7 @@ const pluginDirHint = `on %s%s:
   add this line to the server's configuration (in /etc/openbao/ or /etc/openbao.d/):
     plugin_directory = "/usr/lib/openbao/plugins"
   systemctl restart openbao.service
-%sthen run "omen init" again`
+%sthen run the same command again`
 
 // checkNodes discovers the nodes of the cluster, and records an error if any node has no plugin
 // directory.
@@ -62,7 +62,11 @@ func (i *initializer) planAuthMethod() {
 		i.Bao.Failf("choose another path with --auth-path auth/NAME", "%s already exists and is a mount of type %s", auth, i.pluginName)
 	}
 	i.removeLeftovers(mounts[name+testMountSuffix+"/"])
-	missing := i.server.Nodes.MissingPlugin(auth, "", 0)
+	missing, err := i.server.Nodes.MissingPlugin(auth, "", 0)
+	if err != nil {
+		i.Bao.Fail(err)
+		return
+	}
 	i.planPlugin(mount, missing)
 	if len(missing) > 0 || i.HasDeferredSteps {
 		i.deferRemainingSteps()
@@ -134,7 +138,7 @@ func (i *initializer) planUpgrade(mount openbao.Mount, p plugin) {
 	tune := openbao.Write("sys/"+i.Bao.AuthPath+"/tune", openbao.Fields{"plugin_version": version})
 	step := i.Add("upgrade the plugin of "+i.Bao.AuthPath+" from "+from+" to "+p.Version, tune, i.reloadChange())
 	step.Action = func(*openbao.Client) error {
-		return i.notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)
+		return i.awaitPlugin(i.Bao.AuthPath, p)
 	}
 }
 
@@ -182,7 +186,7 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *p
 		if _, err := plan.ApplyAll(bao, enable); err != nil {
 			return addChecksumHint(err)
 		}
-		err := i.notInstalledError(i.server.Nodes.MissingPlugin(auth, p.SHA256, mountTimeout), p)
+		err := i.awaitPlugin(auth, p)
 		if err == nil {
 			return nil
 		}
@@ -193,6 +197,15 @@ func (i *initializer) planMount(stepText, auth, description string, p plugin) *p
 		return err
 	}
 	return step
+}
+
+// awaitPlugin returns an error unless every node soon runs the plugin for the auth method at auth.
+func (i *initializer) awaitPlugin(auth string, p plugin) error {
+	missing, err := i.server.Nodes.MissingPlugin(auth, p.SHA256, mountTimeout)
+	if err != nil {
+		return err
+	}
+	return i.notInstalledError(missing, p)
 }
 
 // notInstalledError returns the error for nodes that lack the plugin, or nil if nodes is empty.
@@ -213,7 +226,7 @@ func (i *initializer) notInstalledAtError(where string, nodes openbao.Nodes, p p
 	if versionFromPath(i.opts.PluginPath) == p.Version {
 		source = i.opts.PluginPath
 	}
-	return errhint.Errorf(pluginbinary.InstallHint(source, nodes)+`. Then run "omen init" again`,
+	return errhint.Errorf(pluginbinary.InstallHint(source, nodes)+`. Then run the same command again`,
 		"the plugin is not installed on %s (%s)", where, binary)
 }
 
@@ -222,7 +235,7 @@ func (i *initializer) notInstalledAtError(where string, nodes openbao.Nodes, p p
 func (i *initializer) checkAllReachable() {
 	if unreachable := i.server.Nodes.Filter(func(n *openbao.Node) bool { return n.ConnectErr != nil && !n.PlainHTTP() }); len(unreachable) > 0 && !i.opts.PluginInstalled {
 		i.Bao.Failf(`run "omen init" on a machine that reaches the nodes over HTTPS, such as one of the nodes, with their CA in BAO_CACERT. Or install `+
-			`the same version of the package openbao-plugin-auth-tpm on every node, and run "omen init --plugin-installed"`,
+			`the same version of the package openbao-plugin-auth-tpm on every node, and add --plugin-installed`,
 			"cannot check whether the plugin is installed on %s, and a node without it would stop: %w", unreachable, unreachable[0].ConnectErr)
 	}
 }
@@ -238,7 +251,7 @@ func (i *initializer) checkAllMembersRespond() {
 	i.checkAllReachable()
 	if i.hasMissingMembers() {
 		i.Bao.Failf("start or unseal the other nodes, wait a few seconds, and run the command again. "+
-			"To remove a node that is gone permanently: bao operator raft remove-peer NODE",
+			"Every member of the raft configuration must respond",
 			"the cluster has the nodes %s, but only these respond: %s", strings.Join(i.Bao.RaftMembers(), ", "), i.server.Nodes)
 	}
 }

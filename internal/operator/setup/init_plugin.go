@@ -72,7 +72,7 @@ func (i *initializer) catalogEntry(name, version string) *openbao.CatalogEntry {
 	err := bao.Err()
 	if openbao.IsBinaryMissing(err) {
 		where := pluginbinary.LocateMissing(i.Bao, i.server.Nodes, name, version)
-		i.Bao.Failf(pluginbinary.ReinstallHint(version, where, i.server.Nodes)+`, then run "omen init" again`, "the plugin is not installed on %s: %w", where, err)
+		i.Bao.Failf(pluginbinary.ReinstallHint(version, where, i.server.Nodes)+`, then run the same command again`, "the plugin is not installed on %s: %w", where, err)
 		return nil
 	}
 	i.Bao.Fail(err)

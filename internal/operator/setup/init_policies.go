@@ -7,7 +7,6 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // planPolicies stores the staff policies that are missing or outdated. It keeps a policy that it has
@@ -28,8 +27,7 @@ func (i *initializer) planPolicies() {
 		case stored == "" || stored == staffPolicy{rules: rules}.text():
 			i.Add("store the policy "+policy.name, policy.change())
 		default:
-			i.Notef("the policy %s was edited or written by hand, and stays unchanged. To replace it, run this, and then omen init: %s",
-				policy.name, termsafe.Command("bao", "policy", "delete", policy.name))
+			i.Notef("the policy %s was edited or written by hand, and stays unchanged. To see the current rules, run: omen init --policies", policy.name)
 		}
 	}
 }

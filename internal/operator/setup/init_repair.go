@@ -64,7 +64,7 @@ func (i *initializer) planReload(description string, p plugin) {
 		if _, err := plan.ApplyAll(bao, reload); err != nil {
 			return addChecksumHint(err)
 		}
-		return i.notInstalledError(i.server.Nodes.MissingPlugin(i.Bao.AuthPath, p.SHA256, mountTimeout), p)
+		return i.awaitPlugin(i.Bao.AuthPath, p)
 	}
 }
 
@@ -126,7 +126,7 @@ func (i *initializer) deferRemainingSteps() {
 			return fmt.Errorf("the plugin is repaired, but the rest of the setup failed: %w", err)
 		}
 		if followUp.HasDeferredSteps { // a node has lost the plugin again
-			return errhint.Errorf(`run "omen init" again`, "the plugin is repaired, but the setup is not complete")
+			return errhint.Errorf(`run the same command again`, "the plugin is repaired, but the setup is not complete")
 		}
 		if len(followUp.Steps) > 0 {
 			i.FollowUp = followUp

@@ -102,3 +102,32 @@ func (i *initializer) findRoot(path string) *x509.Certificate {
 		"the chain of %s ends in %q, which is not a root certificate, and OpenBao does not have the CA that signed it", path, ca.Subject)
 	return nil
 }
+
+// warnAboutNewRoots adds a warning for each root that an existing fleet would get, and does not have yet.
+func (i *initializer) warnAboutNewRoots() {
+	const warning = "this gives the existing fleet a new root CA for %s. Clients that trust only the old root will reject every new certificate"
+	if i.current.PKI.Path == "" {
+		// Hosts' policies also exist if the fleet was set up by hand, or has lost its auth method.
+		rootMount := i.newRootMounts[i.desired.PKI.Path]
+		createsRoot := rootMount != "" && i.defaultChains[rootMount] == nil
+		if createsRoot && len(i.Bao.Child().HostPolicies()) > 0 {
+			i.Warnf(warning, i.desired.PKI.Path)
+		}
+		return
+	}
+	if !i.keepsRoot(i.current.PKI, i.desired.PKI) {
+		i.Warnf(warning, i.desired.PKI.Path)
+	}
+	if current := i.current.KeylimeClients; current != nil && !i.keepsRoot(*current, *i.desired.KeylimeClients) {
+		i.Warnf(warning, current.Path)
+	}
+}
+
+// keepsRoot reports whether the desired mount will issue under a root of the current mount.
+func (i *initializer) keepsRoot(current, desired joindoc.Mount) bool {
+	roots := desired.Roots()
+	if rootMount, createsCA := i.newRootMounts[desired.Path]; createsCA {
+		roots = i.defaultChains[rootMount]
+	}
+	return len(roots) > 0 && slices.ContainsFunc(current.Roots(), roots[0].Equal)
+}

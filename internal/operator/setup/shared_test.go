@@ -26,7 +26,7 @@ func TestInitDescribesEffectsOnOtherClients(t *testing.T) {
 			f.mount("pki_int", "")
 			f.Set("pki_int/config/crl", nil)
 		}},
-		"shared CA expires": {want: "Renew it", unwanted: "omen ca replace", change: func(f *initFixture) {
+		"shared CA expires": {want: "no host can renew after that", unwanted: "omen ca replace", change: func(f *initFixture) {
 			f.mount("pki_int", "")
 			f.addSiteRole("pki_int", "lab", "default")
 			f.useSigner(f.root, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(day) })

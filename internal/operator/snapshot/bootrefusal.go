@@ -28,7 +28,7 @@ type BootAdvice struct {
 }
 
 // AdviseOnBoot returns the advice for a host whose boot was refused.
-func (h *Host) AdviseOnBoot(auth string, boots []*openbao.BootVerdict) BootAdvice {
+func (h *Host) AdviseOnBoot(boots []*openbao.BootVerdict) BootAdvice {
 	command := []string{"omen", "baseline", "promote", h.Name}
 	refused := lists.Filter(boots, func(b *openbao.BootVerdict) bool { return !b.Accepted })
 	if len(refused) == 0 {
@@ -45,8 +45,8 @@ func (h *Host) AdviseOnBoot(auth string, boots []*openbao.BootVerdict) BootAdvic
 		return advice
 	case len(h.PCRDigests) > 0 && last.State.Unmeasured() != "":
 		// "omen baseline promote" refuses a boot that the firmware did not measure.
-		digests := lists.Union(h.PCRDigests, last.State.PCRDigest)
-		command = []string{"bao", "write", auth + "/host/" + h.Name, "pcr_digests=" + strings.Join(digests, ",")}
+		advice.Hint = "turn measured boot on again, because the firmware has not measured this boot"
+		return advice
 	case len(boots) > 1:
 		command = append(command, "--role", last.Role)
 	}

@@ -36,7 +36,7 @@ func (h *Host) RefusalHints(auth string) []string {
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleClone:
 		return []string{
-			"if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot: " + termsafe.Command("bao", "write", "-force", auth+"/host/"+h.Name+"/accept-reset"),
+			`if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot, see "Revert a VM snapshot, clone a VM or clear a TPM" in the manual`,
 			"otherwise, two machines are using the same TPM ID. Quarantine the host: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke"),
 		}
 	case attest.RuleTPMTaken:
@@ -50,7 +50,7 @@ func (h *Host) RefusalHints(auth string) []string {
 			role = h.Roles[0]
 		}
 		return []string{"check which TPMs are trusted: " + termsafe.Command("bao", "read", auth+"/config") + ", and ek_classes in " + termsafe.Command("bao", "read", auth+"/role/"+role),
-			"if its TPM has no certificate: " + termsafe.Command("bao", "write", auth+"/host/"+h.Name, "allow_uncertified_ek=true")}
+			`if its TPM has no certificate, see "Add a host whose TPM has no EK certificate" in the manual`}
 	default:
 		return []string{`for details, run "omen-agent status" on the host`}
 	}

@@ -4,7 +4,6 @@ package snapshot
 
 import (
 	"crypto/x509"
-	"maps"
 	"slices"
 
 	"funlab.casa/omen/internal/operator/openbao"
@@ -34,7 +33,6 @@ func (s *Snapshot) Signer(mount string) *openbao.CA {
 func (r *reader) readIssuers() {
 	r.Issuers = map[string]Section[[]*openbao.CA]{}
 	r.IssuerSettings = map[string]Section[IssuerSettings]{}
-	r.Successors = map[string]Section[*openbao.Successor]{}
 	r.CRLs = map[string]Section[*x509.RevocationList]{}
 	var used []string
 	if r.Fleet.Value.Digest != "" {
@@ -58,11 +56,6 @@ func (r *reader) readIssuers() {
 		if signer := r.Signer(mount); signer != nil {
 			r.IssuerSettings[mount] = readSection(r.bao, func(bao *openbao.Client) IssuerSettings { return openbao.Get[IssuerSettings](bao, signer.Path()) })
 			r.readCRLs(signer.Chain)
-			if r.Time.After(signer.Certificate().NotAfter) {
-				r.Successors[mount] = readSection(r.bao, func(bao *openbao.Client) *openbao.Successor {
-					return bao.Successor(signer.Certificate(), mount, slices.Collect(maps.Keys(r.Issuers)))
-				})
-			}
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
@@ -26,7 +27,7 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *keylimestatus.Attestat
 				State:   keylimestate.Unknown,
 				Detail:  "this token may not read " + keylimestate.Path(bao.AuthPath),
 				Hint:    "Use a token with the current version of the policy omen-status or omen-on-call. This command prints both policies.",
-				Command: "omen init --policies",
+				Command: runline.ShowPolicies().String(),
 			}
 		}
 	}

@@ -54,7 +54,7 @@ func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *planner.Obser
 	for _, mount := range o.Mounts() {
 		o.CAChains[mount] = bao.Chain(mount, "default")
 		if o.CAChains[mount] == nil {
-			bao.Failf(`create one with "omen init"`, "%s has no CA", mount)
+			bao.Failf(openbao.UnusableCAHint, "%s has no CA", mount)
 		}
 	}
 	if len(q.Hosts) > 0 {

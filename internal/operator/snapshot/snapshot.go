@@ -71,7 +71,6 @@ type Snapshot struct {
 
 	Issuers        map[string]Section[[]*openbao.CA]        // keyed by mount
 	IssuerSettings map[string]Section[IssuerSettings]       // of each mount's default issuer
-	Successors     map[string]Section[*openbao.Successor]   // of each mount's default issuer, if it has expired
 	CRLs           map[string]Section[*x509.RevocationList] // keyed by the issuer's path
 
 	KV      openbao.KV

@@ -63,8 +63,8 @@ func TestBuiltInProfileExpandsToGeneral(t *testing.T) {
 		if c.Profile != General || c.ProfileName() != profile || c.Usage() != UsageServer || c.Key != "sealed" {
 			t.Errorf("%s: %+v", profile, c)
 		}
-		if !strings.HasSuffix(c.SetupHint(), ":\n"+want.linesToAdd) {
-			t.Errorf("%s: %s", profile, c.SetupHint())
+		if !strings.HasSuffix(c.LinesToAdd(), ":\n"+want.linesToAdd) {
+			t.Errorf("%s: %s", profile, c.LinesToAdd())
 		}
 	}
 	if general := (&Certificate{Profile: General}); general.SetupHint() != "" || general.ProfileName() != General {
@@ -196,6 +196,26 @@ func TestOtherUnitsOfBuiltInProfile(t *testing.T) {
 		c.program.File = "custom.toml"
 		if got := c.OtherUnits(); got != nil {
 			t.Errorf("%+v: a custom profile has %q", tc, got)
+		}
+	}
+}
+
+// Any other line could open a second listener, or turn off a check that the service has.
+func TestPrintedLinesOnlyNameOmensFiles(t *testing.T) {
+	for _, file := range must.Get(os.ReadDir("../program/data"))(t) {
+		profile := strings.TrimSuffix(file.Name(), ".toml")
+		c := loadProfile(t, profile, "")
+		if c.LinesToAdd() == "" {
+			continue
+		}
+		instruction, lines, _ := strings.Cut(c.SetupHint(), "\n")
+		if !strings.Contains(instruction, "in place of") {
+			t.Errorf("%s: %q would duplicate a setting", profile, instruction)
+		}
+		for line := range strings.SplitSeq(lines, "\n") {
+			if !strings.Contains(line, c.Files.Folder+"/") || strings.Contains(line, "/ca.crt") {
+				t.Errorf("%s: %q does more than to name the certificate or its key", profile, line)
+			}
 		}
 	}
 }

@@ -260,7 +260,7 @@ func (c *Certificate) checkService(i int) *validationError {
 // its executable. Only the first argument is checked, so a script passed to an interpreter or
 // wrapper is not covered.
 func (s Service) checkExecutables(errorAt errorFunc) *validationError {
-	const hint = `run "chown root:" and "chmod go-w" on the path in the message`
+	const hint = "keep the program in a file and a directory that only root can change, such as in /usr/local/bin"
 	if len(s.Reload) > 0 && filepath.IsAbs(s.Reload[0]) {
 		if err := errIfUntrusted(resolveTrustedExecutable(s.Reload[0])); err != nil {
 			return errorAt("reload", hint+", because root runs this command at each renewal", "reload = %q: %w", s.Reload[0], err)

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // General is the profile for any program that is not part of Keylime. Each such certificate forms
@@ -155,7 +153,7 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	// The agent creates this directory and replaces files in it as root. Reject a path that another
 	// user could redirect.
 	if err := errIfUntrusted(resolveTrustedPath(files.Folder)); err != nil && !c.elsewhere {
-		return errorAt(dirKey, `use a directory that only root can change, such as "/etc/nginx/omen", or run "chown root:" and "chmod go-w" on the path in the message`, "%s = %q: %w", dirKey, files.Folder, err)
+		return errorAt(dirKey, "use a directory that only root can change, and whose parents only root can change", "%s = %q: %w", dirKey, files.Folder, err)
 	}
 	if verr := c.checkFileNames(errorAt); verr != nil || c.elsewhere {
 		return verr
@@ -190,13 +188,13 @@ func (c *Certificate) checkFileNames(errorAt errorFunc) *validationError {
 }
 
 // symlinkHint returns a hint for a file name that contains a slash. If the name is an absolute
-// path, the hint suggests a symlink from there to the file in dir.
+// path, the hint names the path of the file in dir.
 func symlinkHint(dir, name string) string {
 	file := filepath.Base(name)
 	if !filepath.IsAbs(name) || !filepath.IsAbs(dir) || !fileNamePattern.MatchString(file) {
 		return "use a file name without a directory"
 	}
-	return fmt.Sprintf("use only the name, %q. If the program expects the file elsewhere, create a symlink, which survives renewals: %s", file, termsafe.Command("ln", "-sb", dir+"/"+file, name))
+	return fmt.Sprintf("use only the name, %q. The program then finds the file at %s, and a symlink to that path survives renewals", file, dir+"/"+file)
 }
 
 // checkAction validates the settings that define how a program picks up a new certificate.

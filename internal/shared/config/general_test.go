@@ -103,11 +103,9 @@ func TestGeneralProfileRejectsInvalidKeys(t *testing.T) {
 }
 
 // TestFileNameWithSlashIsRejected covers a program that expects a file in a different directory.
-// The hint must contain an ln command that is quoted correctly for the shell.
 func TestFileNameWithSlashIsRejected(t *testing.T) {
 	for name, hint := range map[string]string{
-		"/etc/pki/tls/private/web.pem": "ln -sb /etc/nginx/omen/web.pem /etc/pki/tls/private/web.pem",
-		"/etc/$(reboot)/web.pem":       "ln -sb /etc/nginx/omen/web.pem '/etc/$(reboot)/web.pem'",
+		"/etc/pki/tls/private/web.pem": "finds the file at /etc/nginx/omen/web.pem",
 		"private/web.pem":              "use a file name without a directory",
 	} {
 		_, err := loadText(t, baseConfig+strings.Replace(webTable, `"web.pem"`, `"`+name+`"`, 1))

@@ -210,9 +210,9 @@ func permissionHint(path string, err error) string {
 	case errors.Is(err, os.ErrNotExist):
 		return `create it with "omen-agent join", or name another file with --config. For an example, run "man agent.toml"`
 	case errors.Is(err, safefs.ErrUntrusted):
-		return `run "chown root:" and "chmod go-w" on the path in the message`
+		return "omen-agent reads only files that no user but root can change or replace"
 	case errors.Is(err, errReadableByOthers):
-		return `run "chmod go=" on the path in the message`
+		return "omen-agent needs a file that only root can read. Another program that needs the content must have its own copy"
 	case errors.Is(err, safefs.ErrTooLarge):
 		return "shorten " + path + ", or check that it is the right file"
 	default:

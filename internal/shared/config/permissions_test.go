@@ -45,7 +45,7 @@ func TestLoadRejectsUnsafeFilePermissions(t *testing.T) {
 			mutate(t, dir)
 			_, err := Load(path)
 			var e *Error
-			if !errors.As(err, &e) || e.Line == 0 || !strings.Contains(e.Hint, "chmod") {
+			if !errors.As(err, &e) || e.Line == 0 || !strings.Contains(e.Hint, "root can") {
 				t.Errorf("got %v", err)
 			}
 		})

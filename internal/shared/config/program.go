@@ -268,9 +268,16 @@ func (c *Certificate) ProgramFile() string {
 
 // SetupHint returns instructions for the operator if the program does not serve its certificate
 // yet. It returns "" if the profile has no instructions.
-func (c *Certificate) SetupHint() string { return cmp.Or(c.LinesToAdd(), c.NotServedHint()) }
+func (c *Certificate) SetupHint() string {
+	settings := program.PathSettings(c.ProfileName())
+	if settings == "" || !c.IsBuiltIn() {
+		return cmp.Or(c.LinesToAdd(), c.NotServedHint())
+	}
+	return c.expandHint(`if the service has no certificate yet, see "Built-in profiles" in the manual. ` +
+		"Otherwise, put these settings in place of the existing ones " + settings)
+}
 
-// LinesToAdd returns the lines that the operator must add to the program's own configuration, or ""
+// LinesToAdd returns the profile's complete example for a program that has no TLS yet, or ""
 // if the profile has none.
 func (c *Certificate) LinesToAdd() string {
 	if c.program == nil || len(c.program.Add) == 0 {

@@ -144,7 +144,7 @@ func TestLoadRejectsUntrustedProfileFile(t *testing.T) {
 		must.OK(t, os.Chmod(path, info.Mode()|0o022))
 		_, err = Load(filepath.Join(dir, "agent.toml"))
 		var e *Error
-		if !errors.As(err, &e) || !strings.Contains(e.Error(), path+" can be written by users other than root") || !strings.Contains(e.Hint, "chmod go-w") {
+		if !errors.As(err, &e) || !strings.Contains(e.Error(), path+" can be written by users other than root") || !strings.Contains(e.Hint, "root can change") {
 			t.Errorf("%s: %v", path, err)
 		}
 		must.OK(t, os.Chmod(path, info.Mode()))

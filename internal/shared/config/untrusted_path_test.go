@@ -59,7 +59,7 @@ func loadTextInDir(t *testing.T, dir, text string) error {
 func checkUntrustedError(t *testing.T, description string, err error, key, path string) {
 	t.Helper()
 	var e *Error
-	if !errors.As(err, &e) || !errors.Is(err, safefs.ErrUntrusted) || e.Line == 0 || !strings.Contains(e.Hint, "chmod go-w") {
+	if !errors.As(err, &e) || !errors.Is(err, safefs.ErrUntrusted) || e.Line == 0 || !strings.Contains(e.Hint, "root can change") {
 		t.Errorf("%s: got %v", description, err)
 		return
 	}

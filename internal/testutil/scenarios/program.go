@@ -4,6 +4,7 @@ package scenarios
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -89,6 +90,20 @@ func ParseSuggestedConfig(output string) (string, error) {
 		return "", fmt.Errorf("no line to add:\n%s", output)
 	}
 	return strings.Join(lines, "\n"), nil
+}
+
+// ExampleConfig returns the lines of a profile's complete example, for a program that has no TLS yet.
+func ExampleConfig(ctx context.Context, h *testnet.Host, profile string) (string, error) {
+	result, err := h.RunAgent(ctx, "--output", "json", "profiles", profile)
+	if err != nil {
+		return "", err
+	}
+	var profiles [1]struct{ Add string }
+	if err := json.Unmarshal([]byte(result.Stdout), &profiles); err != nil {
+		return "", fmt.Errorf("%w: %s", err, result.Stderr)
+	}
+	_, lines, _ := strings.Cut(profiles[0].Add, "\n")
+	return lines, nil
 }
 
 // A LoadGenerator continuously makes verified TLS connections to a service, and counts them.

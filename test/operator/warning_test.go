@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package operator
+
+import (
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/fleettest"
+)
+
+func TestNewRootIsNeverAdvisedOrSilent(t *testing.T) {
+	const warning = "gives the existing fleet a new root CA"
+	f := newInitializedFleet(t, "")
+	f.Enrol("web", "nginx", "web.test")
+	f.Delete(fleettest.AuthPath + "/role/" + fleettest.AuthRole)
+	runOmenLine(t, "status").expect(10, "Run: omen init")
+	runOmenLine(t, "init --dry-run").expectAbsent(warning)
+
+	f.Delete("sys/mounts/pki_int")
+	f.Delete("sys/mounts/pki_root")
+	status := runOmenLine(t, "status")
+	status.expect(10, "pki_int")
+	status.expectAbsent("Run: omen init")
+	runShell(t, "omen init").after(warning).after("[y/N]")
+}
+
+func TestEnableSaysWhenHostWasBlocked(t *testing.T) {
+	server.NewFleet(t).Enrol("web", "nginx", "web.test")
+	runOmenLine(t, "quarantine web -y").expect(0)
+	runShell(t, "omen enable web").after("web was quarantined at 2").after("[y/N]")
+}
+
+func TestInitNamesWhatOpenBaoLacks(t *testing.T) {
+	f := server.NewFleet(t)
+	runShell(t, "BAO_ADDR=http://127.0.0.1:1 omen init -y").after("needs a listener with TLS")
+
+	f.Write("sys/policies/acl/admin", map[string]any{"policy": `path "sys/mounts/*" { capabilities = ["read"] }`})
+	t.Setenv("BAO_TOKEN", f.CreateToken("admin"))
+	runOmenLine(t, "init -y").expect(3, "needs the root token")
+}
