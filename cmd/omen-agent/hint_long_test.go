@@ -66,12 +66,10 @@ func TestHintCommandsFixRejectedLogin(t *testing.T) {
 	followHint(web, attest.RuleHostUnknown, "omen apply", " -y")
 	must.OK(t, os.Remove("fleet.toml"))
 	followHint(f.NewHost("web"), attest.RuleHostUnknown, "omen replace-tpm", " -y")
-	followHint(f.NewHost("mail"), attest.RuleHostUnknown, "bao write", "")
 
 	f.Write(role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
 	shell(extractFromHint(web, attest.RuleHostDisabled, `omen unban .*`) + " -y")
 	followHint(web, attest.RulePending, "omen replace-tpm", " -y")
-	followHint(f.NewHost("ftp"), attest.RulePending, "bao write", "")
 	db := f.NewHost("db")
 	followHint(db, attest.RulePending, "omen approve", " <<END\n"+strings.TrimPrefix(extractFromHint(db, attest.RulePending, `code [^.]*`), "code ")+"\nEND")
 
@@ -85,7 +83,8 @@ func TestHintCommandsFixRejectedLogin(t *testing.T) {
 	web.TPM.Reset()
 	web.Login()
 	web.TPM.Clear()
-	followHint(web, attest.RuleClone, "bao write", "")
+	extractFromHint(web, attest.RuleClone, "in the manual")
+	f.Write(fleettest.AuthPath+"/host/web/accept-reset", nil)
 
 	must.OK(t, os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.AuthPath + "/config")["virtual_roots"]), 0o600))
 	f.Write(role, map[string]any{"ek_classes": "hardware,firmware"})

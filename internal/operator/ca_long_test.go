@@ -70,7 +70,7 @@ func TestCARotationResumesAfterInterruption(t *testing.T) {
 func deleteUnrecordedRoots(t *testing.T, f *fleettest.Fleet, notes []string) {
 	t.Helper()
 	for _, note := range notes {
-		if _, path, ok := strings.Cut(note, "delete it: bao delete "); ok {
+		if _, path, ok := strings.Cut(note, "may have left it, as "); ok {
 			f.Delete(path)
 		}
 	}

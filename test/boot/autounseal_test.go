@@ -65,7 +65,7 @@ func TestAutoUnsealLifecycle(t *testing.T) {
 
 func (s *baoServer) checkFirstSetup() {
 	s.T.Log("first setup")
-	s.wantFailure("omen auto-unseal", "OpenBao is not initialized", "bao operator init")
+	s.wantFailure("omen auto-unseal", "OpenBao is not initialized")
 	s.mustShell("bao operator init -key-shares=3 -key-threshold=2 >/root/init; grep 'Unseal Key' /root/init >/root/paper")
 	s.wantFailure("omen auto-unseal", "this machine has no TPM 2.0 (/dev/tpmrm0), so OpenBao stays sealed", "bao operator unseal")
 	s.mustShell(manualUnsealScript)

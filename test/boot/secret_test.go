@@ -116,7 +116,7 @@ func (h *testHost) checkLateFailuresOfSecretService() {
 	h.T.Log("a dropped key makes the service restart in a loop")
 	h.MustRun("sh", "-c", `printf %s "$0" >/etc/systemd/system/app.service; systemctl daemon-reload; systemctl restart app.service`, slowAppUnit)
 	h.baoWrite("kv/data/shared/app", map[string]any{"data": map[string]any{"user": "shop"}})
-	h.wantExit(8, []string{"omen-agent", "secrets"}, "no longer has password", "bao kv rollback")
+	h.wantExit(8, []string{"omen-agent", "secrets"}, "no longer has password", "Restore an earlier value")
 }
 
 // putSecret stores the secret in OpenBao. It retries, because a new KV mount rejects writes until

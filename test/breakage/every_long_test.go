@@ -29,8 +29,8 @@ func TestStatusDiagnosesEveryFault(t *testing.T) {
 		t.Errorf("only %d faults broke the renewal: are they still injected?", failedRenewals)
 	}
 	for _, command := range []string{
-		"omen init", "omen apply", "omen enable", "omen unban", "omen ca", "omen renew", "omen-agent report", "omen-agent secrets", "omen-agent status",
-		"bao write", "bao patch", "bao delete", "bao kv", "bao secrets",
+		"omen init", "omen apply", "omen renew", "omen-agent report", "omen-agent secrets", "omen-agent status",
+		"omen host", "bao read", "bao list", "bao secrets",
 	} {
 		if !e.executedHints[command] {
 			t.Errorf("no fault had %s as its hint", command)

@@ -113,7 +113,7 @@ func TestMistakesAreNamed(t *testing.T) {
 	e.mustRunOnWeb(`sed -i '/^name = "app"/a [secret.service]\nreload = ["/usr/bin/test", "-e", "/run/omen-agent/secrets/app/password"]' /etc/omen-agent/agent.toml`)
 	e.mustRun("bao kv put kv/shared/app user=other")
 	e.wantOnWeb("omen-agent secrets", false, "no longer has password")
-	e.wantOnWeb("omen-agent secrets", false, "bao kv rollback")
+	e.wantOnWeb("omen-agent secrets", false, "Restore an earlier value")
 	e.mustRunOnWeb(`sed -i '/^profile = "nginx"/a files.folder = "/etc/nginx/moved"' /etc/omen-agent/agent.toml`)
 	e.wantOnWeb("omen-agent config check", true, "cannot be changed")
 }

@@ -78,7 +78,9 @@ func (e *testEnv) verifyDiagnosis(f fault) outcome {
 	if after.code == 0 {
 		return outcome{renewalFailed: renewErr != nil}
 	}
-	e.followHints(f, after)
+	if !e.followHints(f, after) {
+		return outcome{renewalFailed: renewErr != nil, needsReset: true}
+	}
 	e.mustRun("omen ca --pem >current-roots.pem")
 	if err := e.renew("current-roots.pem"); err != nil {
 		t.Errorf("omen status exits with 0 after its hints were followed, but: %v", err)
@@ -125,14 +127,14 @@ func (e *testEnv) renew(rootsFile string) error {
 }
 
 // followHints repeatedly follows the first hint that "omen status" prints, until "omen status"
-// exits with 0.
-func (e *testEnv) followHints(f fault, got statusResult) {
+// exits with 0. It returns false if a hint leaves the repair to the operator, and f has no undo.
+func (e *testEnv) followHints(f fault, got statusResult) (isRepaired bool) {
 	e.t.Helper()
 	var history []string
 	undone := false
 	for range 8 {
 		if got.code == 0 {
-			return
+			return true
 		}
 		first := &health.Finding{Message: got.output}
 		if index := slices.IndexFunc(got.Findings, func(f *health.Finding) bool { return f.Hint != planner.RestoreWarning }); index >= 0 {
@@ -147,7 +149,7 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 			e.waitForNextSecond()
 			err = e.exitError(e.run(first.Command))
 		case first.Command != "":
-			err = e.exitError(e.run(strings.ReplaceAll(first.Command, "KEY=VALUE", "password=second")))
+			err = e.exitError(e.run(first.Command))
 		}
 		// A recreated join document lacks unused listener CAs. The error says how to drop them.
 		if flag := regexp.MustCompile(`--trust-root \w+`).FindString(fmt.Sprint(err)); flag != "" && strings.Contains(err.Error(), "lacks the newer listener CA") {
@@ -158,21 +160,34 @@ func (e *testEnv) followHints(f fault, got statusResult) {
 		// Some commands only show the cause, which the operator must then fix manually.
 		runsOnHost := first.OnHost || commandName(first.Command) == "omen renew"
 		onlyDiagnoses := first.Command == "omen-agent status" || err != nil && runsOnHost
-		if (first.Command == "" || onlyDiagnoses) && f.undo != nil && !undone {
+		repair := repairInHintPattern.FindString(first.Hint)
+		switch {
+		case !onlyDiagnoses && !readOnlyPattern.MatchString(first.Command):
+		case repair != "":
+			e.mustRun(repair)
+		case f.undo == nil && first.Hint != "" && err == nil:
+			return false
+		case f.undo != nil && !undone:
 			f.undo(e)
 			undone = true
 			if onlyDiagnoses {
 				e.runOnWeb("omen-agent renew")
 			}
 		}
-		if strings.Contains(first.Hint, "clears at the host's next login") || first.Command == "omen ca replace" {
+		if strings.Contains(first.Hint, "clears at the host's next login") {
 			// Renew now instead of waiting for the host's next scheduled renewal.
 			e.runOnWeb("omen-agent renew")
 		}
 		got = e.status()
 	}
 	e.t.Fatalf("the hints do not work:\n%s", strings.Join(slices.Compact(history), "\n"))
+	return false
 }
+
+var (
+	readOnlyPattern     = regexp.MustCompile(`^$|^(bao|omen hosts?|omen ca)\b`)
+	repairInHintPattern = regexp.MustCompile(`(?m)(omen enable|omen unban|bao write|bao patch) [^"\n]*$`)
+)
 
 // commandName returns the first two words of a command.
 func commandName(command string) string {

@@ -190,6 +190,13 @@ func (p *reportedProblem) runHintWithArgs(prefix, args string, wants ...string) 
 	return p
 }
 
+// repair runs the operator's own command, for a problem whose hint only says what is wrong.
+func (p *reportedProblem) repair(command string) *reportedProblem {
+	p.t.Helper()
+	p.mustShell(command)
+	return p
+}
+
 // recheck reruns the command that reported the problem. It returns an error if the command fails or
 // still reports the problem.
 func (p *reportedProblem) recheck(context.Context) error {

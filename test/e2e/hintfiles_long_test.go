@@ -26,7 +26,6 @@ func TestFileHintsFixProblems(t *testing.T) {
 		{"profiles", testProfileHints},
 		{"directories", testDirectoryHints},
 		{"conflicting jobs", testConflictingJobHints},
-		{"missing Keylime configuration", testMissingKeylimeConfigHint},
 	})
 }
 
@@ -49,25 +48,25 @@ func testFileOwnershipHints(tester *hintTester) {
 		tester.mustShell("chown keylime " + path + " && chmod go+w " + path)
 		p := tester.expectProblem(cmdConfigCheck, "hint: ")
 		reportedPath := p.reportedPath()
-		p.runHintWithArgs("chown", reportedPath).runHintWithArgs("chmod", reportedPath).checkResolved()
+		p.repair("chown root: " + reportedPath).repair("chmod go-w " + reportedPath).checkResolved()
 	}
 	tester.editConfig(`s,^reload = \(.*\),start = \1\npid_file = "/run/web.pid"\nprobe = "127.0.0.1:1",`)
 	tester.mustShell("chown keylime /usr/local/web/reload")
 	p := tester.expectProblem(cmdConfigCheck, "start = ")
 	reportedPath := p.reportedPath()
-	p.runHintWithArgs("chown", reportedPath).runHintWithArgs("chmod", reportedPath).checkResolved()
+	p.repair("chown root: " + reportedPath).repair("chmod go-w " + reportedPath).checkResolved()
 }
 
 func testPasswordFileHints(tester *hintTester) {
 	tester.mustShell("echo password >/etc/web/password && chmod 0644 /etc/web/password")
 	tester.appendConfig("pkcs12 = \"web.p12\"\npkcs12_password_file = \"/etc/web/password\"")
 	p := tester.expectProblem(cmdRenew, "pkcs12_password_file: /etc/web/password can be read by users other than its owner")
-	p.runHintWithArgs("chmod", p.reportedPath()).checkResolved()
+	p.repair("chmod go= " + p.reportedPath()).checkResolved()
 
 	tester.mustShell("echo password >/etc/web/owner && chmod 0644 /etc/web/owner")
 	tester.editConfig(`s,^event_log.*,&\nowner_auth_file = "/etc/web/owner",`)
 	p = tester.expectProblem(cmdConfigCheck, "can be read by users other than its owner")
-	p.runHintWithArgs("chmod", p.reportedPath()).checkResolved()
+	p.repair("chmod go= " + p.reportedPath()).checkResolved()
 }
 
 func testStateDirHints(tester *hintTester) {
@@ -93,16 +92,16 @@ func testImmutableFileHints(tester *hintTester) {
 	tester.mustShell("mount -t tmpfs -o mode=0755 web /etc/web && " + cmdRenew)
 	for _, path := range []string{"/etc/web/omen/web.crt", "/etc/web/omen"} {
 		tester.mustShell("chattr +i " + path)
-		tester.expectProblem(cmdRenew, "operation not permitted").runHint("chattr").checkResolved()
+		tester.expectProblem(cmdRenew, "operation not permitted").repair("chattr -i " + path).checkResolved()
 	}
 }
 
 func testServiceUserHints(tester *hintTester) {
 	tester.appendConfig(`owner = "omen-web"`)
-	tester.expectProblem(cmdRenew, "missing service user").runHint("useradd").checkResolved()
+	tester.expectProblem(cmdRenew, "missing service user").repair("useradd --system omen-web").checkResolved()
 	tester.mustShell("stat -L -c %U /etc/web/omen/web.key", "omen-web")
 	tester.editConfig(`s/"omen-web"/"omen-www:omen-www"/`)
-	tester.expectProblem(cmdRenew, "missing service user").runHint("useradd").checkResolved()
+	tester.expectProblem(cmdRenew, "missing service user").repair("useradd --system omen-www").checkResolved()
 
 	tester.mustShell("install -D /bin/true /usr/local/web/serve")
 	tester.appendConfig("[certificate.service]\nstart = [\"/usr/local/web/serve\"]\nuser = \"omen-www\"\npid_file = \"/run/web.pid\"\nprobe = \"127.0.0.1:1\"")
@@ -118,7 +117,7 @@ func testProfileHints(tester *hintTester) {
 	tester.mustShell("echo before >/etc/web/site.pem")
 	linkProblem := tester.expectProblem(cmdConfigCheck, "not a file name")
 	tester.editConfig(`s,"/etc/web/site.pem",` + regexp.MustCompile(`"site.pem"`).FindString(linkProblem.text) + ",")
-	linkProblem.runHint("ln").checkResolved()
+	linkProblem.repair("ln -sf /etc/web/omen/site.pem /etc/web/site.pem").checkResolved()
 	tester.mustShell(cmdRenew + " && " + cmdRenew + " && cmp /etc/web/site.pem /etc/web/omen/web.crt")
 
 	must.OK(tester.t, tester.WriteAgentConfig(tester.certificates))
@@ -136,7 +135,7 @@ func testProfileHints(tester *hintTester) {
 
 func testDirectoryHints(tester *hintTester) {
 	tester.appendConfig("[metrics]\ntextfile = \"/var/lib/exporter/text/omen.prom\"")
-	tester.expectDoctorProblem("metrics-textfile", "the directory does not exist").runHint("mkdir").checkResolved()
+	tester.expectDoctorProblem("metrics-textfile", "the directory does not exist").repair("mkdir -p /var/lib/exporter/text").checkResolved()
 	tester.mustShell("ln -s text /var/lib/exporter/link")
 	tester.editConfig("s,/text/,/link/,")
 	symlinkProblem := tester.expectDoctorProblem("metrics-textfile", "does not follow the symlink")
@@ -150,7 +149,7 @@ func testDirectoryHints(tester *hintTester) {
 func testConflictingJobHints(tester *hintTester) {
 	const script = "#!/bin/sh\nbao write pki_int/issue/keylime >/etc/keylime/certs/x\n"
 	must.OK(tester.t, tester.WriteFile("/usr/local/bin/old-renewal", []byte(script), 0o755))
-	tester.expectDoctorProblem("rivals", "/usr/local/bin/old-renewal").runHint("rm").checkResolved()
+	tester.expectDoctorProblem("rivals", "/usr/local/bin/old-renewal").repair("rm /usr/local/bin/old-renewal").checkResolved()
 	must.OK(tester.t, tester.WriteFile("/etc/cron.daily/old-renewal", []byte(script), 0o755))
-	tester.expectDoctorProblem("rivals", "/etc/cron.daily/old-renewal").runHint("chmod").checkResolved()
+	tester.expectDoctorProblem("rivals", "/etc/cron.daily/old-renewal").repair("chmod a-x /etc/cron.daily/old-renewal").checkResolved()
 }

@@ -124,7 +124,7 @@ func testRejoinHints(tester *hintTester, joinCmd string) {
 	tester.editConfig(`s/^role = .*/role = "another"/`)
 	tester.expectProblem(tester.joinCommand("omen join-command nginx"), "undo the hand edits")
 	tester.tryShell("rm /etc/omen-agent/joined/document.json") // leaves a manual setup
-	otherFleet := tester.expectProblem(tester.joinCommand("omen join-command nginx"), "to switch this host from its manual setup").runHint("omen-agent uninstall")
+	otherFleet := tester.expectProblem(tester.joinCommand("omen join-command nginx"), "this host was set up by hand").repair("omen-agent uninstall")
 	tester.writeMinimalConfig()
 	otherFleet.checkResolved()
 }

@@ -157,17 +157,17 @@ func testInterruptedInstallHints(tester *hintTester) {
 
 func testRollbackHints(tester *hintTester) {
 	tester.mustShell(cmdRenew)
-	tester.expectProblem("omen-agent rollback --certificate web", "nothing was installed before").runHint("omen-agent uninstall")
+	tester.expectProblem("omen-agent rollback --certificate web", "nothing was installed before").repair("omen-agent uninstall")
 	tester.mustShell("test ! -e /etc/web/omen/web.crt")
 
 	tester.mustShell(cmdRenew + " && " + cmdRenew)
 	tester.mustShell("cd /etc/keylime && cp -aL certs hand && rm certs && mv hand certs")
 	tester.expectProblem("omen-agent rollback", "has been replaced by a regular directory").runHint(cmdRenew).checkResolved()
 
-	tester.expectProblem("omen-agent forget", "is still installed").runHint("omen-agent uninstall").runHint("omen-agent forget", "removed from the TPM")
+	tester.expectProblem("omen-agent forget", "is still installed").repair("omen-agent uninstall").runHint("omen-agent forget", "removed from the TPM")
 
 	tester.mustShell(cmdRenew)
-	tester.expectProblem("omen-agent detach", "to restore the original files").runHint("omen-agent uninstall")
+	tester.expectProblem("omen-agent detach", "to restore the original files").repair("omen-agent uninstall")
 	tester.mustShell("test ! -e /etc/web/omen/web.crt")
 }
 
@@ -176,14 +176,14 @@ func testCertificateSetHints(tester *hintTester) {
 	tester.editConfig("s,/etc/web/omen,/etc/web/moved,")
 	movedSetProblem := tester.expectProblem(cmdRenew, "this set is installed at")
 	tester.editConfig("s,^folder = .*," + regexp.MustCompile(`directory = ".*?"`).FindString(movedSetProblem.text) + ",")
-	movedSetProblem.runHint("omen-agent uninstall")
+	movedSetProblem.repair("omen-agent uninstall")
 	tester.editConfig("s,/etc/web/omen,/etc/web/moved,")
 	movedSetProblem.checkResolved()
 	tester.mustShell("test -e /etc/web/moved/web.crt -a ! -e /etc/web/omen/web.crt")
 
 	must.OK(tester.t, tester.WriteAgentConfig(tester.certificates))
 	orphanedSetProblem := tester.expectProblem(cmdStatus, "is not renewed")
-	orphanedSetProblem.runHint("omen-agent uninstall").runHint(cmdRenew).checkResolved()
+	orphanedSetProblem.repair("omen-agent uninstall").repair(cmdRenew).checkResolved()
 	tester.mustShell("test -e " + testnet.CertsDir + "/tenant.crt -a ! -e /etc/web/moved/web.crt")
 }
 
@@ -230,22 +230,22 @@ func (h *hintTester) tctiFlag() string { return "--tcti=swtpm:path=" + h.TPM.Soc
 
 func testTPMCleanupHints(tester *hintTester) {
 	must.Get(tester.TPM.Occupy(3))(tester.t)
-	tester.expectDoctorProblem("tpm-handles", "room for 0 objects").runHintWithArgs("tpm2_flushcontext", tester.tctiFlag()).checkResolved()
+	tester.expectDoctorProblem("tpm-handles", "room for 0 objects").repair("tpm2_flushcontext -t " + tester.tctiFlag()).checkResolved()
 	must.Get(tester.TPM.Occupy(3))(tester.t)
-	tester.expectProblem(cmdRenew, "another program is using the TPM").runHintWithArgs("tpm2_flushcontext", tester.tctiFlag()).checkResolved()
+	tester.expectProblem(cmdRenew, "another program is using the TPM").repair("tpm2_flushcontext -t " + tester.tctiFlag()).checkResolved()
 
 	must.OK(tester.t, tester.TPM.Evict(attest.AKHandle))
 	must.Get(tester.TPM.Persist(tpm2.TPMRHOwner, attest.AKHandle, tpm2.ECCSRKTemplate))(tester.t)
-	tester.expectDoctorProblem("tpm-attestation-key", "another program's key").runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", attest.AKHandle, tester.tctiFlag())).checkResolved()
+	tester.expectDoctorProblem("tpm-attestation-key", "another program's key").repair(fmt.Sprintf("tpm2_evictcontrol -c %#x %s", attest.AKHandle, tester.tctiFlag())).checkResolved()
 
 	must.OK(tester.t, tester.TPM.LockOut())
-	tester.expectDoctorProblem("tpm-lockout", "locked out").runHintWithArgs("tpm2_dictionarylockout", tester.tctiFlag()).checkResolved()
+	tester.expectDoctorProblem("tpm-lockout", "locked out").repair("tpm2_dictionarylockout -c " + tester.tctiFlag()).checkResolved()
 }
 
 func testTPMPermissionHint(tester *hintTester) {
 	tester.mustShell("touch /run/tpm && mount --bind " + tester.TPM.Socket() + " /run/tpm && chmod 0666 /run/tpm")
 	tester.editConfig(`s,^device.*,device = "unix:/run/tpm",`)
-	tester.expectDoctorProblem("tpm-access", "every user of this host can use the TPM").runHint("chmod").checkResolved()
+	tester.expectDoctorProblem("tpm-access", "every user of this host can use the TPM").repair("chmod o= /run/tpm").checkResolved()
 }
 
 func testClearedTPMHints(tester *hintTester) {

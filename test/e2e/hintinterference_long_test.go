@@ -86,5 +86,5 @@ func testLibraryWithoutTPMHint(tester *hintTester) {
 // omen-agent removes files there, but never directories.
 func testUnmanagedDirectoryHint(tester *hintTester) {
 	tester.mustShell(cmdRenew + " && mkdir -p /etc/web/omen/.omen-next/theirs")
-	tester.expectProblem(cmdRenew, "was not created by omen-agent").runHint("rm -r").checkResolved()
+	tester.expectProblem(cmdRenew, "was not created by omen-agent").repair("rm -r /etc/web/omen/.omen-next").checkResolved()
 }

@@ -27,7 +27,7 @@ func testLeakedSessionHints(tester *hintTester) {
 		for range 3 {
 			must.Get(start.Execute(tester.TPM))(tester.t)
 		}
-		tester.expectProblem(command, message).runHintWithArgs("tpm2_flushcontext -l", tester.tctiFlag()).checkResolved()
+		tester.expectProblem(command, message).repair("tpm2_flushcontext -l " + tester.tctiFlag()).checkResolved()
 	}
 }
 
@@ -41,7 +41,7 @@ func testPersistentKeyHint(tester *hintTester) {
 	}
 	noFreeHandles := tester.expectDoctorProblem("tpm-handles", message)
 	for handle := first; handle < next; handle++ {
-		noFreeHandles.runHintWithArgs("tpm2_evictcontrol", fmt.Sprintf("-c %#x %s", handle, tester.tctiFlag()))
+		noFreeHandles.repair(fmt.Sprintf("tpm2_evictcontrol -c %#x %s", handle, tester.tctiFlag()))
 	}
 	noFreeHandles.checkResolved()
 }
@@ -50,25 +50,10 @@ func testPersistentKeyHint(tester *hintTester) {
 // simulator because its platform hierarchy has no password, which firmware would normally set.
 func testPCRBankHint(tester *hintTester) {
 	must.OK(tester.t, tester.TPM.Allocate(tpm2.TPMAlgSHA1))
-	p := tester.expectDoctorProblem("tpm-pcr-banks", "activate sha256 in the firmware setup")
-	p.runHintWithArgs("tpm2_pcrallocate", tester.tctiFlag())
+	p := tester.expectDoctorProblem("tpm-pcr-banks", "the sha256 bank must be active")
+	p.repair("tpm2_pcrallocate sha256:all+sha1:none " + tester.tctiFlag())
 	must.OK(tester.t, tester.TPM.Reboot())
 	p.checkResolved()
-}
-
-// testMissingKeylimeConfigHint checks that the hint recreates a missing Keylime configuration file
-// without changing the files of other components. Keylime's Python wheel has no configuration
-// templates, so the test writes minimal templates at the path that distribution packages use.
-func testMissingKeylimeConfigHint(tester *hintTester) {
-	const templates, verifierConf = "/usr/share/keylime/templates/2.0", "/etc/keylime/verifier.conf"
-	tester.mustShell("mkdir -p " + templates + " && echo '# mine' >" + verifierConf + " && mv /etc/keylime/tenant.conf " + templates + "/tenant.j2")
-	tester.mustShell("cd " + templates + " && touch agent.j2 verifier.j2 registrar.j2 ca.j2 logging.j2")
-	const mapping = `{"version": "2.0", "components": {"agent": {}, "verifier": {}, "tenant": {}, "registrar": {}, "ca": {}, "logging": {}}}`
-	must.OK(tester.t, tester.WriteFile(templates+"/mapping.json", []byte(mapping), 0o644))
-	p := tester.expectProblem(cmdRenew, "main configuration file is missing")
-	tester.mustShell("PATH=" + tester.env.Network.Tools.Venv + "/bin:$PATH " + p.suggestedCommand("keylime_upgrade_config"))
-	p.checkResolved()
-	tester.mustShell("cat "+verifierConf, "# mine")
 }
 
 // testConcurrentRollbackHint rolls back from a second process while a renewal is waiting for its
@@ -101,12 +86,12 @@ func testConcurrentRollbackHint(tester *hintTester) {
 func testExpiringRootHint(tester *hintTester) {
 	mount := tester.useDedicatedCA("72h not_before_duration=8000h")
 	tester.mustShell(cmdRenew)
-	expiryProblem := tester.expectDoctorProblem("pki-anchor", "replace the root before it expires")
+	expiryProblem := tester.expectDoctorProblem("pki-anchor", "hint: ")
 	oldRoot := must.Get(tester.ReadFile(testnet.AnchorFile))(tester.t)
 	newRoot := tester.mustShell("bao write -field=certificate "+mount+"/root/rotate/internal common_name=Next issuer_name=next key_type=ec ttl=8760h 2>/dev/null") + "\n"
 	must.OK(tester.t, tester.WriteFile(testnet.AnchorFile, append(oldRoot, newRoot...), 0o644))
 	tester.mustShell("bao write " + mount + "/root/replace default=next")
-	expiryProblem.runHint(cmdRenew)
+	expiryProblem.repair(cmdRenew)
 	must.OK(tester.t, tester.WriteFile(testnet.AnchorFile, []byte(newRoot), 0o644))
 	tester.mustShell("openssl verify -CAfile " + testnet.AnchorFile + " /etc/web/omen/web.crt")
 	expiryProblem.checkResolved()

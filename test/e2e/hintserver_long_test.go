@@ -46,6 +46,7 @@ func TestOpenBaoHintsFixProblems(t *testing.T) {
 func (h *hintTester) serverRolePath() string { return "pki_int/roles/" + h.Name + ".server" }
 
 func testPKIRoleHints(tester *hintTester) {
+	role := tester.env.baoRead(tester.ctx, tester.t, tester.serverRolePath())
 	for _, tc := range []struct{ check, patch, message string }{
 		{"pki-role", "use_csr_common_name=false", "the common_name field is required"},
 		{"pki-role", "key_type=rsa key_bits=2048", "requires keys of type rsa"},
@@ -53,7 +54,9 @@ func testPKIRoleHints(tester *hintTester) {
 		{"pki-names", "use_csr_sans=false", "the role ignores the names in a signing request"},
 	} {
 		tester.mustShell("bao patch " + tester.serverRolePath() + " " + tc.patch)
-		tester.expectDoctorProblem(tc.check, tc.message).runHint("bao patch").checkResolved()
+		p := tester.expectDoctorProblem(tc.check, tc.message)
+		tester.env.baoWrite(tester.ctx, tester.t, tester.serverRolePath(), role)
+		p.checkResolved()
 		tester.mustShell(cmdRenew)
 	}
 	tester.mustShell("bao patch " + tester.serverRolePath() + " issuer_ref=nobody")
@@ -89,7 +92,7 @@ func (h *hintTester) useDedicatedCA(ttl string) (mount string) {
 
 func testExpiringIssuerHint(tester *hintTester) {
 	mount := tester.useDedicatedCA("12h")
-	tester.expectProblem(cmdRenew, "the CA expires before").fillPlaceholders("<mount>", mount).runHint("bao patch").checkResolved()
+	tester.expectProblem(cmdRenew, "the CA expires before").repair("bao patch " + mount + "/issuer/default leaf_not_after_behavior=truncate").checkResolved()
 }
 
 func testExpiredCRLHint(tester *hintTester) {
@@ -102,12 +105,7 @@ func testExpiredCRLHint(tester *hintTester) {
 	tester.mustShell(cmdRenew)
 	diagnosis := tester.expectDoctorProblem("pki-crl", "the revocation list expired")
 	alarm := tester.expectProblem(cmdStatus, "the revocation list of")
-	if diagnosis.suggestedCommand("bao") != alarm.suggestedCommand("bao") {
-		tester.t.Errorf("doctor and status suggest different commands:\n%s\n%s", diagnosis.text, alarm.text)
-	}
-	diagnosis.runHint("bao")
-	// OpenBao checks its CRLs only once per minute.
-	wait.For(tester.t, commandTimeout, "OpenBao to rebuild the CRL", func() bool { return diagnosis.recheck(tester.ctx) == nil })
+	diagnosis.repair("bao read " + mount + "/crl/rotate").checkResolved()
 	tester.mustShell(cmdRenew)
 	alarm.checkResolved()
 }
@@ -127,8 +125,7 @@ func testEntityHints(tester *hintTester) {
 	tester.expectDoctorProblem("host-rights", "gets extra policies").fillPlaceholders(placeholders...).runHint("bao write", "id "+entity, "policies [more]")
 
 	tester.mustShell("bao write identity/entity/id/" + entity + " disabled=true")
-	tester.expectProblem(cmdRenew, "is disabled in OpenBao").fillPlaceholders(placeholders...).runHint("bao write identity/lookup", "id "+entity).
-		fillPlaceholders("<id>", entity).runHint("bao write identity/entity").checkResolved()
+	tester.expectProblem(cmdRenew, "is disabled in OpenBao").repair("bao write identity/entity/id/" + entity + " disabled=false").checkResolved()
 }
 
 func testMFAHint(tester *hintTester) {
@@ -146,7 +143,7 @@ func testNamespaceHints(tester *hintTester) {
 
 	tester.editConfig("s,taem,team,")
 	tester.mustShell("bao namespace lock team")
-	tester.expectDoctorProblem("auth-mount", "unlock the namespace").fillPlaceholders("<namespace>", "team").runHint("bao namespace unlock")
+	tester.expectDoctorProblem("auth-mount", "namespace is locked").repair("bao namespace unlock team")
 	// The namespace is usable now, but has no auth method.
 	tester.expectDoctorProblem("auth-mount", "check that the auth method is mounted")
 
@@ -154,7 +151,7 @@ func testNamespaceHints(tester *hintTester) {
 	output := tester.mustShell("bao namespace create -seal=seal.hcl vault")
 	share := regexp.MustCompile(`Unseal Key 1: (\S+)`).FindStringSubmatch(output)
 	tester.editConfig("s,team,vault,")
-	tester.expectDoctorProblem("auth-mount", "unseal the namespace").fillPlaceholders("<namespace>", "vault").runHintWithArgs("bao namespace unseal", share[1])
+	tester.expectDoctorProblem("auth-mount", "namespace is sealed").repair("bao namespace unseal vault " + share[1])
 	// The namespace is usable now, but has no auth method.
 	tester.expectDoctorProblem("auth-mount", "check that the auth method is mounted")
 }
@@ -164,11 +161,11 @@ func testSinkHints(tester *hintTester) {
 	tester.appendConfig(fmt.Sprintf("[[sink]]\nrole = %q\nfile = %q", testnet.AgentRole, file))
 	sharedRoleProblem := tester.expectProblem(cmdConfigCheck, "is also used in [openbao]")
 	tester.editConfig(`/^\[\[sink/,$s/^role.*/role = "app"/`)
-	sharedRoleProblem.fillPlaceholders("<name>", "app", "pcrs=…", "pcrs=0,1,2,3,4,5,6,7", "policies=…", "policies=app").runHint("bao write").checkResolved()
+	sharedRoleProblem.repair("bao write auth/tpm/role/app way_in=allow-list pcrs=0,1,2,3,4,5,6,7 host_policy=false token_policies=app").checkResolved()
 	tester.mustShell("bao write auth/tpm/role/app ek_classes=virtual") // the TPM is simulated
 	tester.mustShell("bao write auth/tpm/host/" + tester.Name + " roles=app," + testnet.AgentRole)
 
-	tester.expectDoctorProblem("sinks", "no such file").runHint("mkdir").checkResolved()
+	tester.expectDoctorProblem("sinks", "no such file").repair("mkdir -p /run/tokens/app").checkResolved()
 	tester.expectDoctorProblem("sinks", "no token was written yet").runHint("omen-agent login").checkResolved()
 	tester.mustShell("rm " + file)
 	tester.expectDoctorProblem("sinks", "the token file for role app was removed").runHint("omen-agent login").checkResolved()
@@ -176,12 +173,12 @@ func testSinkHints(tester *hintTester) {
 	tester.mustShell("bao write auth/tpm/role/app host_policy=true")
 	signPolicyProblem := tester.expectProblem(loginCmd, "have the policy omen-host-")
 	tester.expectDoctorProblem("sinks", "the last attempt failed").runHint(cmdStatus, "have the policy omen-host-")
-	signPolicyProblem.runHint("bao write").checkResolved()
+	signPolicyProblem.repair("bao write auth/tpm/role/app host_policy=false").checkResolved()
 
 	tester.mustShell("bao write auth/tpm/role/app token_ttl=30s")
 	const shortTTLMessage = "too short to refresh it before it expires"
 	tester.runDaemonUntilLogged(shortTTLMessage)
-	tester.expectProblem("cat "+daemonLog, shortTTLMessage).runHint("bao write")
+	tester.expectProblem("cat "+daemonLog, shortTTLMessage).repair("bao write auth/tpm/role/app token_ttl=15m")
 	tester.mustShell("rm " + daemonLog)
 	tester.runDaemonUntilLogged("ttl=15m")
 	tester.mustShell("! grep '" + shortTTLMessage + "' " + daemonLog)
@@ -212,27 +209,24 @@ func (h *hintTester) runDaemonUntilLogged(want string) {
 }
 
 func testStaticTokenHints(tester *hintTester) {
-	checkRevoked := func(token string) {
-		tester.t.Helper()
-		tester.expectProblem("bao token lookup "+token, "bad token")
+	checkNoRevocation := func(p *reportedProblem) { // the token may be the site's only root token
+		if strings.Contains(p.text, "revoke") {
+			tester.t.Errorf("doctor advises a revocation: %s", p.text)
+		}
 	}
 	createToken := func() string {
 		return strings.TrimSpace(tester.mustShell("bao token create -field=token -policy=default"))
 	}
 	token := createToken()
-	accessor := regexp.MustCompile(`accessor\s+(\S+)`).FindStringSubmatch(tester.mustShell("bao token lookup " + token))[1]
 	must.OK(tester.t, tester.WriteFile("/etc/default/web", []byte("BAO_TOKEN="+token+"\n"), 0o600))
-	tester.expectDoctorProblem("static-token", "contains a token (").fillPlaceholders("ACCESSOR", accessor).runHint("bao token revoke")
-	checkRevoked(token)
+	checkNoRevocation(tester.expectDoctorProblem("static-token", "contains a token ("))
 
 	// Mount an overlay on /root, so that the token files written below are visible only on this
 	// simulated host.
 	tester.mustShell("mkdir /run/upper /run/work && mount -t overlay -o lowerdir=/root,upperdir=/run/upper,workdir=/run/work home /root")
 	token = createToken()
 	tester.mustShell("rm -f /root/.bao-token && echo " + token + " >/root/.vault-token")
-	leftover := tester.expectDoctorProblem("static-token", `that "bao login" left behind`)
-	tester.mustShell("BAO_ADDR=" + testnet.BaoAddress + " BAO_CACERT=" + testnet.BaoCAFile + " " + leftover.suggestedCommand("bao token revoke"))
-	checkRevoked(token)
+	checkNoRevocation(tester.expectDoctorProblem("static-token", `that "bao login" left behind`))
 }
 
 // cmdSelfSignForIP creates a self-signed certificate, own.crt, and its key, own.key. The caller
@@ -287,8 +281,7 @@ func testPluginVersionHint(tester *hintTester) {
 	tester.expectDoctorProblem("plugin-version", "does not accept the messages of this omen-agent").runHint("bao auth list", "tpm/ tpm", must.Get(tester.env.Network.Tools.Version(tester.ctx))(tester.t))
 }
 
-// testUninitializedServerHints initializes and unseals a new OpenBao server by following the hints
-// of "omen-agent doctor".
+// testUninitializedServerHints runs "omen-agent doctor" against a new and then a sealed server.
 func testUninitializedServerHints(tester *hintTester) {
 	address := tester.IP + ":8200"
 	tester.mustShell("cd /etc/web && " + cmdSelfSignForIP + tester.IP)
@@ -303,7 +296,8 @@ listener "tcp" {
 	must.OK(tester.t, server.WaitForPort(tester.ctx, address))
 	tester.editConfig("s," + testnet.BaoAddress + ",https://" + address + ",; s," + testnet.BaoCAFile + ",/etc/web/own.crt,")
 	const caEnv = "BAO_CACERT=/etc/web/own.crt "
-	shares := tester.mustShell(caEnv + tester.expectDoctorProblem("openbao-seal", "not initialized").suggestedCommand("bao operator init"))
+	tester.expectDoctorProblem("openbao-seal", "not initialized")
+	shares := tester.mustShell(caEnv + "bao operator init -address=https://" + address)
 	sealedProblem := tester.expectDoctorProblem("openbao-seal", ": sealed")
 	for _, share := range regexp.MustCompile(`Unseal Key \d: (\S+)`).FindAllStringSubmatch(shares, 3) {
 		tester.mustShell(caEnv + sealedProblem.suggestedCommand("bao operator unseal") + " " + share[1])

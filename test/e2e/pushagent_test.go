@@ -161,7 +161,7 @@ func TestPushAgentRegistration(t *testing.T) {
 }
 
 // recoverFromLostAgentData deletes agent_data.json, so that the registrar rejects the Keylime
-// agent, and then recovers by following the hint of "omen-agent doctor".
+// agent, and then recovers as the manual says.
 func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
 	const (
 		doctor    = "doctor --check keylime-agent-identity"
@@ -181,7 +181,7 @@ func recoverFromLostAgentData(ctx context.Context, t *testing.T, s pushServer, h
 	must.OK(t, h.agent.Stop(ctx))
 	must.OK(t, h.agent.Start(ctx))
 	waitForDoctor(8)
-	checkAgentOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", regdelete)
+	checkAgentOutput(ctx, t, h.Host, doctor, 8, "agent_data.json was lost", "The registrar refuses a Keylime agent with 403")
 
 	must.Get(s.MustRun(ctx, "sh", "-c", regdelete+testnet.AgentUUID))(t)
 	must.OK(t, h.agent.Stop(ctx))

@@ -14,25 +14,25 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestRotationHintsLeadThroughAllStages runs each stage of a CA rotation with the command that the
-// previous stage printed.
 func TestRotationHintsLeadThroughAllStages(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web := f.Enrol("web", "nginx", "web.example.test")
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	runOmenLine(t, "ca replace --without typo").runHint("omen hosts").expect(0, "web")
-	waiting := runOmenLine(t, "ca").after("To limit it").runHint("omen ca replace", "NAME", "example.test")
-	waiting.after("Waiting for").runHint("omen ca replace").expect(10, "0 of 1 hosts")
+	const command = "ca replace -y --domain example.test"
+	runOmenLine(t, command).expect(10, "Waiting for", "the same command again")
+	runOmenLine(t, command).expect(10, "0 of 1 hosts")
 	reportRoots(f, "web", rootFingerprints(t), nil)
 	switched := runOmenLine(t, "ca").after("unfinished rotation").runHint("omen ca replace")
-	switched.runHint("bao write").expect(0) // revoke the certificate instead of waiting for it to expire
-	done := switched.after("still valid").runHint("omen ca replace")
+	switched.revokeNamedCertificate() // instead of waiting for it to expire
+	done := runOmenLine(t, command)
 	done.expect(0, "The CAs are replaced")
 	done.after("refuse all certificates").runHint("omen ca").expect(0, "Omen Root CA 2")
 
 	runOmenLine(t, "remove web -y").expect(0)
-	runOmenLine(t, "ca replace -y").after("No hosts left to wait for").runHint("omen ca replace").
-		after("No certificate from the old CAs").runHint("omen ca replace").expect(0, "The CAs are replaced")
+	runOmenLine(t, command).expect(10, "No hosts left to wait for")
+	runOmenLine(t, command).expect(10, "No certificate from the old CAs")
+	runOmenLine(t, command).expect(0, "The CAs are replaced")
 }
 
 // With trust = true, a host adds the root to its trust store only if the root has name constraints.
@@ -42,7 +42,8 @@ func TestHintsLeadToNameConstrainedRoot(t *testing.T) {
 	chdirToFleet(t, hostTable(web))
 	runOmenLine(t, "ca replace -y --domain example.test").after("remove that name from").runHint("omen apply").expect(0)
 	chdirToFleet(t, hostTable(web)+"trust = true\n")
-	runOmenLine(t, "plan").runHint("omen ca replace", "DOMAIN", "example.test").expect(10, "valid for only example.test")
+	runOmenLine(t, "plan").after("any name").expectAbsent("omen ca replace")
+	runOmenLine(t, "ca replace -y --domain example.test").expect(10, "valid for only example.test")
 	finishRotation(t, 2)
 	runOmenLine(t, "plan").expect(0, "omen join-command nginx trust")
 }
@@ -51,7 +52,8 @@ func TestHintsForUnusableCA(t *testing.T) {
 	f := newFleetWithExternalRoot(t, "-addext 'nameConstraints=critical,excluded;DNS:bank.test'")
 	runOmenLine(t, "ca replace -y").runHint("omen init", "NAME", "new").expect(0, "new signs their certificates")
 	f.Delete("sys/mounts/new")
-	wantHintResolves(t, "omen ca", "has no CA", "omen init")
+	runOmenLine(t, "ca").after("has no CA").expectAbsent("omen init")
+	runOmenLine(t, "init -y").expect(0)
 
 	f.Enrol("web", "nginx", "web.example.test").Login()
 	reportRoots(f, "web", []string{strings.Repeat("9f", 32)}, nil)
@@ -74,7 +76,8 @@ func TestHintForExpiredCA(t *testing.T) {
 	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
 	oldDigest := f.StoreJoinDocument()
 	waitForOutput(t, "bao read -field=certificate pki_int/cert/ca | openssl x509 -noout -checkend 0", "will expire")
-	rotated := runOmenLine(t, "audit").after("replace the CA before it expires").runHint("omen ca replace")
+	runOmenLine(t, "audit").expect(10, "Brief.* expire")
+	rotated := runOmenLine(t, "ca replace -y")
 	joinCommand := rotated.after("has expired").runHint("omen join-command").after("Examples:").runHint("omen join-command")
 	joinCommand.expect(0, "^omen-agent join ")
 	joinCommand.expectAbsent(oldDigest)

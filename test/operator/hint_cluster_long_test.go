@@ -50,13 +50,13 @@ func TestInitHintsForClusterProblems(t *testing.T) {
 		t.Setenv(name, value)
 	}
 	options := " -y --address " + leader.Address
-	withOptions := []string{"omen init", "omen init" + options}
 	_, err = leader.InstallPlugin(plugin)
 	must.OK(t, err)
 
 	t.Log("a node is permanently down")
 	must.OK(t, standbys[1].Stop())
-	waitForOutput(t, "omen init"+options+" --commands", "only these respond").runHint("bao operator raft", "NODE", standbys[1].Name).expect(0)
+	waitForOutput(t, "omen init"+options+" --commands", "only these respond")
+	runShell(t, "bao operator raft remove-peer "+standbys[1].Name).expect(0)
 
 	t.Log("a node lacks the plugin, and the operator may not unmount it")
 	runShell(t, "bao policy write no-delete "+writeTempFile(t, `path "*" { capabilities = ["create", "read", "update", "list", "sudo"] }`)).expect(0)
@@ -66,17 +66,17 @@ func TestInitHintsForClusterProblems(t *testing.T) {
 	runShell(t, "bao auth list").expectAbsent("tpm/")
 	_, err = standbys[0].InstallPlugin(plugin)
 	must.OK(t, err)
-	missingPlugin.runHint("omen init", withOptions...).expect(0)
+	runShell(t, "omen init"+options).expect(0)
 	runOmenLine(t, "join-line nginx").expect(0)
 
 	t.Log("the operator's machine reaches only a load balancer")
 	runShell(t, "bao auth disable tpm").expect(0)
 	remote := runOnWorkstation(t, "omen init"+options)
-	remote.expect(4, "connection refused", `run "omen init" on a machine that reaches the nodes`)
-	remote.after("hint:").runHint("omen init", withOptions...).expect(0, "check that every node can run the plugin")
+	remote.expect(4, "connection refused", "a machine that reaches the nodes", "--plugin-installed")
+	runShell(t, "omen init"+options).expect(0, "check that every node can run the plugin")
 	runOmenLine(t, "join-line nginx").expect(0)
 	runShell(t, "bao auth disable tpm").expect(0)
-	runOnWorkstation(t, remote.findCommand("omen init --plugin-installed")+" -y --address $BAO_ADDR").expect(0)
+	runOnWorkstation(t, "omen init --plugin-installed -y --address $BAO_ADDR").expect(0)
 	runOmenLine(t, "join-line nginx").expect(0)
 
 	t.Log("a node names an address with plain http")

@@ -53,7 +53,8 @@ func TestHostCommandHints(t *testing.T) {
 	}
 
 	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"roles": ""})
-	runOmenLine(t, "host web").runHint("bao write", "ROLE", fleettest.AuthRole).expect(0)
+	runOmenLine(t, "host web").after("Enrol a host by its TPM ID")
+	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"roles": fleettest.AuthRole})
 	web.Login()
 
 	f.Delete(fleettest.PKIPath + "/roles/web.nginx")
@@ -75,20 +76,20 @@ func TestHostCommandHints(t *testing.T) {
 func TestRejectedLoginHints(t *testing.T) {
 	f := server.NewFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
-	checkHints := func(rule attest.Rule, fixPrefix string) {
+	checkHints := func(rule attest.Rule, fix func(*result) *result) {
 		t.Helper()
 		wantRejected(t, web, rule)
 		got := runOmenLine(t, "host web")
 		got.runHint("omen quarantine").expect(0)
 		wantRejected(t, web, attest.RuleHostDisabled)
 		runOmenLine(t, "enable web -y").expect(0)
-		got.runHint(fixPrefix).expect(0)
+		fix(got).expect(0)
 		web.Login()
 	}
 	web.TPM.Reset()
 	web.Login()
 	web.TPM.Clear()
-	checkHints(attest.RuleClone, "bao write")
+	checkHints(attest.RuleClone, func(*result) *result { return runShell(t, "bao write -f auth/tpm/host/web/accept-reset") })
 
 	runOmenLine(t, "baseline promote web").runHint("bao write").expect(0)
 	if got := runOmenLine(t, "baseline promote web"); strings.Contains(got.stderr, "monitor") {
@@ -97,12 +98,12 @@ func TestRejectedLoginHints(t *testing.T) {
 	web.Login()
 	first := runOmenLine(t, "baseline promote web")
 	first.retryWithFlag("--baseline", "NAME", "fleet").expect(0)
-	first.runHint("bao write", "NAME", "fleet").expect(0)
+	f.Write(rolePath, map[string]any{"baselines": "fleet"})
 	web.Login()
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	f.Write(rolePath, map[string]any{"pcr_values": "enforce"})
-	checkHints(attest.RuleBootPolicy, "omen baseline promote")
+	checkHints(attest.RuleBootPolicy, func(r *result) *result { return r.runHint("omen baseline promote") })
 
 	runOmenLine(t, "baseline promote web -y --baseline other").expect(0)
 	f.Write(rolePath, map[string]any{"baselines": "fleet,other"})
@@ -136,7 +137,7 @@ func TestDenyHintForUnknownCode(t *testing.T) {
 	runOmenLine(t, "deny -y "+f.NewHost("other").ID.Code().String()).runHint("omen pending").expect(0, `\(virtual\)`)
 }
 
-func TestAuditHintsResolveFindings(t *testing.T) {
+func TestAuditFindingsEndWithTheirCause(t *testing.T) {
 	f := server.NewFleet(t)
 	f.StoreJoinDocument()
 	web := f.Enrol("web", "nginx", "web.example.test")
@@ -148,19 +149,19 @@ func TestAuditHintsResolveFindings(t *testing.T) {
 		}
 	}
 	for _, tc := range []struct {
-		hintPrefix string
-		cause      func()
+		finding, repair string
+		cause           func()
 	}{
-		{"bao write", func() {
+		{"ACME", "bao write pki_int/config/acme enabled=false", func() {
 			f.Write(fleettest.PKIPath+"/config/cluster", map[string]any{"path": os.Getenv("BAO_ADDR") + "/v1/" + fleettest.PKIPath})
 			f.Write(fleettest.PKIPath+"/config/acme", map[string]any{"enabled": true})
 		}},
-		{"bao delete", func() { f.ShareEntity(web, "alice") }},
-		{"omen apply", widenRole("web.nginx")},
-		{"bao delete", widenRole("web.shop")}, // the fleet file has no profile with this name
+		{"web.nginx", "omen apply", widenRole("web.nginx")},
+		{"web.shop", "bao delete pki_int/roles/web.shop", widenRole("web.shop")}, // the fleet file has no profile with this name
 	} {
 		tc.cause()
-		runOmenLine(t, "audit").runHint(tc.hintPrefix).expect(0)
+		runOmenLine(t, "audit").expect(10, tc.finding)
+		runShell(t, tc.repair).expect(0)
 		runOmenLine(t, "audit").expect(0, "no problems found")
 		web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	}
@@ -173,9 +174,8 @@ func TestQuarantineHintRevokesAmbiguousCertificate(t *testing.T) {
 	f.Enrol("b", "nginx", "www.example.test").Login()
 	serial := web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
 	got := runOmenLine(t, "quarantine web --revoke -y")
-	got.expect(10, `may belong to a or b\. `)
-	got.runHint("bao write").expect(0)
-	f.Read(fleettest.PKIPath + "/crl/rotate")
+	got.expect(10, `may belong to a or b `)
+	got.revokeNamedCertificate()
 	if revoked := f.RevokedSerials(fleettest.PKIPath); !slices.Equal(revoked, []string{serial}) {
 		t.Errorf("revoked %q", revoked)
 	}

@@ -27,14 +27,15 @@ func TestApproveExistingHostSuggestsReplace(t *testing.T) {
 }
 
 // Tutorials often create a root with the default lifetime of its mount, which is only 32 days.
-func TestInitSuggestsRotationOfShortLivedCA(t *testing.T) {
+func TestInitWarnsAboutShortLivedCA(t *testing.T) {
 	f := server.NewFleet(t)
 	f.Delete(fleettest.PKIPath + "/root")
 	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "768h"})
 	command := "init -y --pki " + fleettest.PKIPath + " --address " + os.Getenv("BAO_ADDR")
-	runOmenLine(t, command).after("Replace it before then").runHint("omen ca replace").expect(10, "Brief 2")
+	runOmenLine(t, command).after("no host can renew after that")
+	runOmenLine(t, "ca replace -y").expect(10, "Brief 2")
 	finishRotation(t, 2)
-	runOmenLine(t, command).expectAbsent("Replace it before then")
+	runOmenLine(t, command).expectAbsent("no host can renew after that")
 }
 
 func TestApplyFailsWhileFleetIsLocked(t *testing.T) {

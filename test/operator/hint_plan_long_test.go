@@ -196,7 +196,7 @@ func TestPluginErrorHints(t *testing.T) {
 		store = "bao write auth/tpm/join-document document=@" + writeTempFile(t, string(encoded))
 		runShell(t, store)
 	}
-	wantHintResolves(t, store, "too many join documents", "bao delete")
+	runShell(t, store).after("too many join documents").runHint("bao list").expect(0, "[0-9a-f]{64}")
 }
 
 // It is infeasible to generate two TPM IDs with the same first 80 bits, so a proxy adds a fake ID

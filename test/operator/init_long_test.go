@@ -101,11 +101,12 @@ func otherVendorRoot(t *testing.T) string {
 	return writeTempFile(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vendor.Certificate.Raw})))
 }
 
-// TestHintsForUninitializedOpenBao follows the hints that initialize and unseal a new OpenBao,
+// TestHintsForUninitializedOpenBao follows the hints that unseal a new OpenBao,
 // until "omen init" reports the missing plugin directory.
 func TestHintsForUninitializedOpenBao(t *testing.T) {
 	startUninitializedOpenBao(t)
-	initResult := runOmenLine(t, "init").runHint("bao operator init")
+	runOmenLine(t, "init").after("not initialized")
+	initResult := runShell(t, "bao operator init")
 	shares := regexp.MustCompile(`Unseal Key \d: (\S+)`).FindAllStringSubmatch(initResult.stdout, 3)
 	token := regexp.MustCompile(`Root Token: (\S+)`).FindStringSubmatch(initResult.stdout)
 	if token == nil {

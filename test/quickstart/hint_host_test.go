@@ -90,7 +90,7 @@ func (h *debianHost) withExtraConfig(tables string, run func()) {
 func checkOutputHints(bao, web, _ *debianHost) {
 	bao.mustRun("bao write auth/tpm/role/app way_in=allow-list pcrs=7 ek_classes=virtual host_policy=false && bao write auth/tpm/host/web3 roles=omen,app")
 	web.withExtraConfig("[[sink]]\nrole = \"app\"\nfile = \"/run/tokens/app/token\"\n", func() {
-		web.waitForDoctorMessage("sinks", "no such file").runHint("mkdir")
+		web.waitForDoctorMessage("sinks", "no such file").mustRun("mkdir -p /run/tokens/app")
 		web.waitForDoctorMessage("sinks", "no token was written yet").runHint("systemctl").waitUntilResolved()
 	})
 	bao.mustRun("bao write auth/tpm/host/web3 roles=omen")
@@ -136,9 +136,12 @@ func checkConflictingJobHints(_, web, _ *debianHost) {
 	web.WriteFile("/etc/systemd/system/old.service", "[Service]\nExecStart=/usr/local/bin/old-renewal\n")
 	web.WriteFile("/etc/systemd/system/old.timer", "[Timer]\nOnActiveSec=1d\n[Install]\nWantedBy=timers.target\n")
 	web.mustRun("chmod +x /usr/local/bin/old-renewal && systemctl enable --now old.timer")
-	web.waitForDoctorMessage("rivals", "old.timer").runHint("systemctl disable").waitForDoctorMessage("rivals", "old.timer: disabled")
+	web.waitForDoctorMessage("rivals", "old.timer").mustRun("systemctl disable --now old.timer")
+	web.waitForDoctorMessage("rivals", "old.timer: disabled")
 	web.mustRun("rm /etc/systemd/system/old.* && systemctl daemon-reload && systemd-run --unit once --on-active=1d /usr/local/bin/old-renewal")
-	web.waitForDoctorMessage("rivals", "once.timer").runHint("systemctl stop").waitUntilResolved()
+	transient := web.waitForDoctorMessage("rivals", "once.timer")
+	web.mustRun("systemctl stop once.timer")
+	transient.waitUntilResolved()
 	web.mustRun("rm /usr/local/bin/old-renewal")
 }
 

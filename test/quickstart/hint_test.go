@@ -122,15 +122,15 @@ func checkPluginHints(bao, _, _ *debianHost) {
 	bao.mustRun(install + " && echo '" + regexp.MustCompile(`plugin_directory = ".*"`).FindString(noPluginDir.text) + "' >>/etc/openbao/openbao.hcl")
 	noPluginDir.runHint("systemctl restart").waitForMessage("bao status", "Sealed")
 	bao.mustRun(noPluginDir.findCommand("bao operator unseal") + " " + key)
-	bao.waitForMessage(noPluginDir.findCommand("omen init")+initFlags, "Next, list your hosts")
+	bao.waitForMessage(noPluginDir.source, "Next, list your hosts")
 
 	bao.mustRun("apt-get -qq purge openbao-plugin-auth-tpm && rm -f " + pluginDir + "/* && mkdir -p " + pluginDir + " && head -c 32 /dev/urandom >/etc/openbao/seal")
 	_, token = bao.resetOpenBao(openbaoConfig + staticSeal)
 	bao.waitForMessage("bao login "+token, "Success")
 	bao.mustRun("bao operator seal")
-	bao.waitForMessage("omen init"+initFlags, "is sealed").runHint("systemctl restart")
+	bao.waitForMessage("omen init"+initFlags, "is sealed").mustRun("systemctl restart openbao.service")
 	noPackage := bao.waitForMessage("omen init"+initFlags, "install the package openbao-plugin-auth-tpm")
-	bao.mustRun(install + " && " + noPackage.findCommand("omen init") + initFlags)
+	bao.mustRun(install + " && " + noPackage.source)
 }
 
 const (
@@ -255,7 +255,7 @@ func checkNotServedHints(bao, web, _ *debianHost) {
 	web.mustRun("mv site.conf /etc/nginx/conf.d && " + advice.findCommand("systemctl reload"))
 	web.waitForMessage("omen-agent verify && omen-agent report", "in use")
 
-	bao.mustRun("bao write pki_int/roles/web3.shop allowed_domains=shop.example.test allow_bare_domains=true")
+	bao.mustRun("bao write pki_int/roles/web3.shop allowed_domains=shop.example.test allow_bare_domains=true not_before_bound=forbid not_after_bound=forbid")
 	bao.waitForMessage("omen host web3", "pki_int/roles/web3.shop")
 	bao.mustRun("bao delete pki_int/roles/web3.shop")
 
@@ -281,13 +281,13 @@ func checkSecretHints(bao, web, _ *debianHost) {
 func checkCARotationHints(bao, web, _ *debianHost) {
 	web.mustRun(`systemctl stop omen-agent && printf '[[certificate]]\nname = "trust"\nprofile = "trust"\n' >>` + agentConfig)
 	unconstrainedRootMsg := web.waitForMessage("omen-agent renew", "can sign for any name")
-	replaceCommand := strings.Replace(unconstrainedRootMsg.findCommand("omen ca replace"), "NAME", "example.test --yes", 1)
+	replaceCommand := "omen ca replace --domain example.test --yes"
 	bao.waitForMessage(bao.waitForMessage(replaceCommand, "it picks up the new roots within an hour").findCommand("omen renew"), "is stopped")
 	web.mustRun("omen-agent renew")
 	bao.waitForMessage("omen ca replace --yes", "The new CAs are issuing")
 	unconstrainedRootMsg.waitUntilResolved()
 	web.mustRun("ls /usr/local/share/ca-certificates/omen-* && systemctl stop nginx")
-	web.waitForMessage("omen-agent forget", "trust store still has roots").runHint("omen-agent uninstall").runHint("omen-agent forget")
+	web.waitForMessage("omen-agent forget", "trust store still has roots").mustRun("omen-agent uninstall && omen-agent forget")
 }
 
 // renumberFunc defines the shell function renumber, which copies a binary from stdin to stdout and

@@ -212,7 +212,7 @@ func TestTrustStoreLifecycle(t *testing.T) {
 
 	h.WriteFile(anchor, unconstrained.String())
 	h.WriteFile(configFile, baseConfig+trustConfig("trust"))
-	h.mustShell("! omen-agent renew", "can then pose as any website", "omen ca replace --domain NAME", "trust-any-name")
+	h.mustShell("! omen-agent renew", "can then pose as any website", "trust-any-name")
 	wantStoreUnchanged("rejecting an unconstrained root")
 	h.WriteFile(configFile, baseConfig+trustConfig("trust-any-name"))
 	h.mustShell("omen-agent renew && " + curlAcceptsScript("any"))
