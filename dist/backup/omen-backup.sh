@@ -42,5 +42,5 @@ mv incomplete "$snapshot"
 if [ -n "${OMEN_BACKUP_COPY-}" ]; then
 	"$OMEN_BACKUP_COPY" "$snapshot"
 fi
-find . -maxdepth 1 -name 'openbao-*.snap' -mtime +13 -delete
+find . -maxdepth 1 -regextype posix-extended -regex '\./openbao-[0-9]{8}T[0-9]{6}Z\.snap' -mtime +13 -delete
 trap - EXIT

@@ -19,7 +19,7 @@ import (
 func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	script := must.Get(filepath.Abs("../../dist/backup/omen-backup.sh"))(t)
 	dir := t.TempDir()
-	old := filepath.Join(dir, "openbao-old.snap")
+	old := filepath.Join(dir, "openbao-20200101T000000Z.snap")
 	alert := filepath.Join(t.TempDir(), "alert")
 	must.OK(t, os.WriteFile(old, nil, 0o600))
 	must.OK(t, os.Chtimes(old, time.Time{}, time.Now().AddDate(0, 0, -30)))
@@ -69,4 +69,13 @@ func TestBackupNamesStorageWithoutSnapshots(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBackupDeletesOnlyItsOwnSnapshots(t *testing.T) {
+	script := must.Get(filepath.Abs("../../dist/backup/omen-backup.sh"))(t)
+	// The test server has no Raft storage.
+	runShell(t, "cd "+t.TempDir()+`; bao() { touch incomplete; }
+touch -d '15 days ago' openbao-20200101T000000Z.snap openbao-before-upgrade.snap
+. `+script+`
+test ! -e openbao-20200101T000000Z.snap && ls`).expect(0, "openbao-before-upgrade.snap")
 }

@@ -75,11 +75,11 @@ func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
 
 	// The job must delete only old snapshots, and only after it has copied the new snapshot.
 	const dir = "/var/lib/omen-backup"
-	f.bao.mustRun("cd " + dir + " && rm ./* && touch -d '15 days ago' openbao-old.snap && touch -d '13 days ago' openbao-recent.snap")
-	f.bao.mustRun("echo OMEN_BACKUP_COPY=/bin/false >>/etc/omen/backup.env && ! systemctl start omen-backup.service && test -e " + dir + "/openbao-old.snap")
+	f.bao.mustRun("cd " + dir + " && rm ./* && touch -d '15 days ago' openbao-20200101T000000Z.snap && touch -d '13 days ago' openbao-20200103T000000Z.snap")
+	f.bao.mustRun("echo OMEN_BACKUP_COPY=/bin/false >>/etc/omen/backup.env && ! systemctl start omen-backup.service && test -e " + dir + "/openbao-20200101T000000Z.snap")
 	f.bao.WriteFile("/usr/local/bin/copy-snapshot", "#!/bin/sh\ncp \"$1\" /var/tmp/copy.snap\n")
 	f.bao.mustRun("chmod 0755 /usr/local/bin/copy-snapshot && echo OMEN_BACKUP_COPY=/usr/local/bin/copy-snapshot >>/etc/omen/backup.env")
-	f.bao.mustRun("systemctl start omen-backup.service && cd " + dir + " && test ! -e openbao-old.snap && test -e openbao-recent.snap")
+	f.bao.mustRun("systemctl start omen-backup.service && cd " + dir + " && test ! -e openbao-20200101T000000Z.snap && test -e openbao-20200103T000000Z.snap")
 
 	f.bao.mustRun("bao policy delete omen-backup && bao operator raft snapshot restore /var/tmp/copy.snap")
 	f.bao.waitForMessage("bao policy read omen-backup", "sys/storage/raft/snapshot")
