@@ -128,9 +128,10 @@ func (a *Agent) RecordMetrics(listener, textfile Output) {
 	})
 }
 
+// These constants tell a metrics file of omen-agent from any other file.
 const (
-	metricsMarker      = "\nomen_build_info{" // part of every metrics file that omen-agent writes
-	maxMetricsFileSize = 1 << 20
+	MetricsMarker      = "\nomen_build_info{" // part of every metrics file that omen-agent writes
+	MaxMetricsFileSize = 1 << 20
 )
 
 // removeMetricsFile removes a metrics file, which would otherwise be exported forever. It keeps a
@@ -145,13 +146,13 @@ func removeMetricsFile(root, file string) error {
 		return safefs.IgnoreNotExist(err)
 	}
 	defer dir.Close()
-	found, err := dir.Read(filepath.Base(file), maxMetricsFileSize)
+	found, err := dir.Read(filepath.Base(file), MaxMetricsFileSize)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, safefs.ErrUnsafeFile), errors.Is(err, safefs.ErrTooLarge):
 		return nil
 	case err != nil:
 		return err
-	case !bytes.Contains(found.Content, []byte(metricsMarker)):
+	case !bytes.Contains(found.Content, []byte(MetricsMarker)):
 		return nil
 	}
 	return dir.Remove(found.Name)

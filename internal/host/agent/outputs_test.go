@@ -15,10 +15,10 @@ func TestOnlyOwnUnusedMetricsFileIsRemoved(t *testing.T) {
 		first, second Output
 		wantKept      bool
 	}{
-		"renamed":       {metricsMarker, Output{Target: "/a.prom"}, Output{Target: "/b.prom"}, false},
-		"turned off":    {metricsMarker, Output{Target: "/a.prom"}, Output{}, false},
-		"in use":        {metricsMarker, Output{Target: "/a.prom"}, Output{"/a.prom", "full"}, true},
-		"never written": {metricsMarker, Output{"/a.prom", "full"}, Output{}, true},
+		"renamed":       {MetricsMarker, Output{Target: "/a.prom"}, Output{Target: "/b.prom"}, false},
+		"turned off":    {MetricsMarker, Output{Target: "/a.prom"}, Output{}, false},
+		"in use":        {MetricsMarker, Output{Target: "/a.prom"}, Output{"/a.prom", "full"}, true},
+		"never written": {MetricsMarker, Output{"/a.prom", "full"}, Output{}, true},
 		"replaced":      {"other 1\n", Output{Target: "/a.prom"}, Output{}, true},
 	} {
 		root := t.TempDir()

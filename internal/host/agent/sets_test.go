@@ -180,7 +180,7 @@ func TestCommandsHandleAllCertificateSets(t *testing.T) {
 		t.Errorf("damaged: %v", r.orders)
 	}
 	a.config.Metrics.Textfile = "/srv/node-exporter/omen.prom"
-	writeFileWithParents(t, filepath.Join(root, a.config.Metrics.Textfile), metricsMarker)
+	writeFileWithParents(t, filepath.Join(root, a.config.Metrics.Textfile), MetricsMarker)
 	if _, err := a.Uninstall(t.Context()); err != nil {
 		t.Error(err)
 	}

@@ -58,7 +58,7 @@ func TestUninstallReportsWhatMayBeLeft(t *testing.T) {
 
 func TestMetricsFileIsNotRemovedThroughSymlink(t *testing.T) {
 	root := t.TempDir()
-	writeFileWithParents(t, root+"/real/omen.prom", metricsMarker)
+	writeFileWithParents(t, root+"/real/omen.prom", MetricsMarker)
 	must.OK(t, os.Symlink("real", root+"/link"))
 	for _, file := range []string{"", "/absent/omen.prom", "/link/omen.prom", "/real/omen.prom"} {
 		err := removeMetricsFile(root, file)

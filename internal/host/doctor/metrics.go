@@ -19,7 +19,7 @@ func checkTextfile(ctx context.Context, env *checkEnv) []Result {
 	outputs := env.agent.Outputs()
 	file := env.config.Metrics.Textfile
 	if failure := outputs.Textfile.FailureOf(file); failure != "" {
-		const hint = "make its directory writable, or correct textfile in [metrics], and then run: " + reloadAndRestartCommand
+		const hint = "textfile in [metrics] must be in a writable directory, and no other program may use its name. After a change, run: " + reloadAndRestartCommand
 		results = slices.DeleteFunc(results, func(r Result) bool { return r.Status == OK })
 		results = append(results, problemResult(file, hint, "cannot write the metrics file: %s", failure)...)
 	}

@@ -112,3 +112,14 @@ func TestTextfileWriteDoesNotFollowLinks(t *testing.T) {
 		})
 	}
 }
+
+func TestTextfileOfAnotherProgramStays(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "node.prom")
+	must.OK(t, os.WriteFile(path, []byte("backup_ok 1\n"), 0o644))
+	if err := replaceFile(path, []byte("new")); !errors.Is(err, errForeignFile) {
+		t.Errorf("got %v", err)
+	}
+	if got := string(must.Get(os.ReadFile(path))(t)); got != "backup_ok 1\n" {
+		t.Errorf("the file has %q", got)
+	}
+}
