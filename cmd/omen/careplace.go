@@ -26,7 +26,8 @@ is interrupted, run it again. If no rotation is under way, it asks whether to st
 
 The first run creates new CAs, including one for Keylime's clients, and signs them with the old roots. Hosts
 pick them up within an hour. Once all hosts trust them, the second run starts issuing from the new CAs. Once
-no certificate from the old CAs is still valid, the third run deletes the old CAs and their keys.
+no certificate from the old CAs is still valid, the third run deletes the old CAs and their keys from the
+mounts that omen has created.
 
 Do not use this command if a root's private key was stolen, because hosts would also accept a new root that
 the thief has signed. Instead, create a new CA with "omen init --pki pki_new_int", and join every host again.

@@ -13,13 +13,13 @@ import (
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
-// wantRotationComplete checks that each mount has a single key, and only CAs whose names end in the
+// wantRotationComplete checks that each of Omen's mounts has a single key, and only CAs whose names end in the
 // given generation number. It also checks that "omen init" has nothing to do.
 func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	t.Helper()
 	bao := openbao.Connect(t.Context())
 	for mount, want := range map[string][]string{
-		"pki_root": {"Omen Root CA"}, fleettest.PKIPath: {"Omen Intermediate CA", "Omen Root CA"}, fleettest.ClientsPKIPath: {fleettest.ClientsPKIPath + " root"},
+		"pki_root": {"Omen Root CA"}, fleettest.PKIPath: {"Omen Intermediate CA", "Omen Root CA"},
 	} {
 		var names []string
 		for _, ca := range bao.CAs(mount) {
@@ -38,6 +38,9 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 		if !slices.Equal(names, want) || keys != 1 {
 			t.Errorf("%s has %d keys and the CAs %q", mount, keys, names)
 		}
+	}
+	if keys := f.List(fleettest.ClientsPKIPath + "/keys"); len(keys) != generation {
+		t.Errorf("the site's mount has the keys %q, want all %d", keys, generation)
 	}
 	if chain := bao.Chain(fleettest.PKIPath, "default"); len(slices.CompactFunc(chain, (*x509.Certificate).Equal)) != 2 || len(rootFingerprints(t)) != 2 {
 		t.Errorf("the chain has %d certificates, and the fleet the roots %q", len(chain), rootFingerprints(t))

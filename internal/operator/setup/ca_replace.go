@@ -155,28 +155,20 @@ func (r *Rotation) unswitchedCAs() []*authority {
 	return lists.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. A root's
-// mount that omen did not create waits for the last stage if the CA has other clients, which may
-// download the old root and its CRL from there.
+// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts.
 func (r *Rotation) planDefaultIssuers(a *authority) {
 	if !a.hasSwitched() {
 		r.planChainOrder(a)
 		r.makeDefault(a.nextSigner(), "start issuing certificates from %q in %s")
 	}
-	old := a.separateRootIssuer()
-	if old == nil {
-		return
-	}
-	if !isForeignMount(visibleMounts(r.Bao), old.Mount) || len(foreignRoutes(r.Bao, a.mount)) == 0 {
-		r.planDefaultRoot(a)
-	}
+	r.planDefaultRoot(a)
 }
 
 // planDefaultRoot adds the step that makes the new root the default issuer of the old root's mount,
-// unless the old root has uses outside the fleet.
+// unless the old root stays. The site's other CAs may then need the mount's /ca and /crl.
 func (r *Rotation) planDefaultRoot(a *authority) {
 	old := a.separateRootIssuer()
-	if old == nil || !old.Default {
+	if old == nil || !old.Default || !isOmenMount(visibleMounts(r.Bao), old.Mount) {
 		return
 	}
 	if next := a.nextRootIssuer(); old.Mount == next.Mount && a.otherUseOfRoot(r.Bao) == "" {

@@ -108,10 +108,15 @@ func (r *Rotation) planRetirement(a *authority) {
 	for _, path := range keys {
 		changes = append(changes, openbao.Delete(path))
 	}
-	r.Add("delete the old CAs and their keys: "+cmp.Or(strings.Join(names, ", "), "the remaining entries in "+a.mount), changes...)
+	description := "delete the old CAs and their keys: " + cmp.Or(strings.Join(names, ", "), "the remaining entries in "+a.mount)
+	if len(keys) == 0 {
+		description = "remove the old root from the chain of " + a.mount
+	}
+	r.Add(description, changes...)
 }
 
-// issuersToDelete returns the old issuers in an order that is safe to interrupt.
+// issuersToDelete returns the old issuers in an order that is safe to interrupt. From a mount that omen
+// did not create, it returns only the cross certificates.
 //
 // The root comes before its intermediates. Otherwise a resumed run would mistake the deleted
 // intermediates for certificates that the root signed outside the fleet. The intermediates follow
@@ -123,10 +128,20 @@ func (r *Rotation) issuersToDelete(a *authority) []*openbao.CA {
 	if use := a.otherUseOfRoot(r.Bao); use != "" {
 		r.Notef("%q and its key stay in %s, because %s", x509util.CommonName(a.root), keyIssuer.Mount, use)
 	} else if keyIssuer != nil {
-		toDelete = append(toDelete, keyIssuer)
+		old = append(lists.Subtract(old, keyIssuer), keyIssuer)
 	}
 	slices.Reverse(old)
-	return lists.Union(toDelete, old...)
+	mounts := visibleMounts(r.Bao)
+	for _, ca := range old {
+		switch {
+		case isOmenMount(mounts, ca.Mount):
+			toDelete = append(toDelete, ca)
+		case ca.KeyID != "":
+			r.Notef("%q and its key stay in %s, because omen did not create that mount. It still publishes its CRL, and can still sign for clients that trust the old root",
+				x509util.CommonName(ca.Certificate()), ca.Mount)
+		}
+	}
+	return toDelete
 }
 
 // isKeyStillUsed reports whether a key belongs to an issuer that is not in toDelete.
@@ -138,6 +153,9 @@ func (a *authority) isKeyStillUsed(keyID string, toDelete []*openbao.CA) bool {
 // without an issuer.
 func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
 	for _, mount := range lists.Union([]string{a.mount}, a.nextRootIssuer().Mount) {
+		if !isOmenMount(visibleMounts(bao), mount) { // an earlier version has marked keys there too
+			continue
+		}
 		for id, key := range bao.PKIKeys(mount) {
 			if key.Name == retiredKeyPrefix+id && !a.isKeyStillUsed(id, nil) {
 				paths = append(paths, mount+"/key/"+id)
