@@ -18,13 +18,14 @@ import (
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
 // Adoption stores the original files as a generation of their own, so that a rollback or an
-// uninstallation can restore them. Keylime's directory is adopted completely. In the directory of
-// any other program, only the files that the installation will replace are adopted, and the
-// remaining files are never touched.
+// uninstallation can restore them. Keylime's directory is adopted completely, because its files
+// move to the live directory. In the directory of any other program, only the files that the
+// installation will replace are adopted.
 
 // originalFiles holds the contents and metadata of a directory that is about to be adopted.
 type originalFiles struct {
@@ -127,17 +128,26 @@ func (o *originalFiles) mergeStoredFiles(hs *hostState) error {
 func adoptKeylimeDir(hs *hostState, original *originalFiles) error {
 	previousRecord := hs.original
 	current := hs.current
+	if current.managed { // the site has replaced the symlink, and its files become the original files
+		if err := keepUnrestoredOriginals(hs); err != nil {
+			return err
+		}
+	}
+	earlier, err := hs.loadGeneration(hs.original.Generation())
+	if err != nil {
+		return err
+	}
 	if err := storeOriginal(hs, *original.dirRecord, original.files); err != nil {
 		return err
 	}
-	if err := createLiveDir(hs, hs.config.Set.liveDir()); err != nil {
+	if err := createLiveDir(hs, hs.config.Set.liveDir(), current, earlier.withNeighbours()); err != nil {
 		return err
 	}
 	takeOverErr := hs.location().TakeOver(original.files)
 	if takeOverErr == nil {
 		return nil
 	}
-	err := hs.location().RestoreMissing(original.files, original.dirRecord)
+	err = hs.location().RestoreMissing(original.files, original.dirRecord)
 	// Undo the adoption only if the original directory is complete again.
 	if state, stateErr := hs.location().State(); err == nil && stateErr == nil && state == dirlink.Directory {
 		err = undoAdoption(hs, current, previousRecord)
@@ -161,46 +171,60 @@ func undoAdoption(hs *hostState, current snapshot, previousRecord *record.Origin
 	return removeLiveDir(hs.config)
 }
 
-// adoptFiles stores a copy of the existing files that the first installation will replace. A later
-// installation adopts nothing, so adoptFiles returns an error if that installation would replace a
-// file that omen-agent did not write.
+// adoptFiles stores a copy of the existing files that the first installation will replace.
 func adoptFiles(hs *hostState, c *change) error {
 	// An interrupted installation has already stored the original files.
 	if !hs.current.exists() && hs.original.Generation() != record.None {
-		if err := storeOriginal(hs, *hs.original.Folder, nil); err != nil {
-			return err
-		}
+		return storeOriginal(hs, *hs.original.Folder, nil)
+	}
+	if hs.original != nil {
+		return nil
 	}
 	set := hs.config.Set
-	names := slices.DeleteFunc(hs.current.obsoleteNames(c.next), func(name string) bool {
+	names := slices.DeleteFunc(c.next.liveNames(), func(name string) bool {
 		// A symlink to an unsealed key was created by omen-agent, and is not an original file. Such
 		// symlinks remain if the store is lost.
 		return c.liveDir.LinksInto(name, path.Join(DefaultRunDir, set.Name))
 	})
-	names, err := withoutLostFiles(hs, names)
+	files, err := c.liveDir.ReadExisting(names, keypair.MaxFile)
+	if errors.Is(err, livedir.ErrOccupied) {
+		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)
+	}
 	if err != nil {
 		return err
 	}
-	files, err := c.liveDir.ReadExisting(names, keypair.MaxFile)
-	switch {
-	case errors.Is(err, livedir.ErrOccupied):
-		return fmt.Errorf("%s %w: %w", set.Folder, ErrNotAdoptable, err)
-	case err != nil:
+	info, err := c.liveDir.Stat()
+	if err != nil {
 		return err
-	case hs.original == nil:
-		info, err := c.liveDir.Stat()
-		if err != nil {
-			return err
-		}
-		if _, exists := fileset.Find(files, "ca.crt"); exists {
-			hs.config.Log.Warn("replacing an existing ca.crt, so its readers will trust only Omen's CAs", "folder", set.Folder,
-				"hint", "if a service must trust the earlier CA, point it at a copy of that CA under another name")
-		}
-		return storeOriginal(hs, *record.DescribeDir(record.None, info, files), files)
-	case len(files) > 0:
-		return errhint.Errorf(livedir.OccupiedHint, "%s/%s was not written by omen-agent", set.Folder, files[0].Name)
 	}
-	return nil
+	return storeOriginal(hs, *record.DescribeDir(record.None, info, files), files)
+}
+
+// noteReplacedOriginals names the original files that the change is about to replace.
+func noteReplacedOriginals(hs *hostState, c *change) error {
+	names := c.next.liveNames()
+	if hs.current.managed {
+		names = hs.current.obsoleteNames(c.next)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	original, err := hs.loadGeneration(hs.original.Generation())
+	names = lists.Filter(names, func(name string) bool {
+		file, _ := fileset.Find(original.files, name)
+		return hasContent(c.liveDir, file) && !c.next.holds(name, file.Content)
+	})
+	if len(names) > 0 {
+		hs.note("replacing the existing %s in %s. The copies for an uninstallation are in %s",
+			strings.Join(names, ", "), hs.config.Set.Folder, path.Join(hs.store.Dir.Path(), generation.NameOf(original.number)))
+	}
+	return err
+}
+
+// hasContent reports whether dir has a regular file with the name and content of file.
+func hasContent(dir *livedir.Dir, file safefs.File) bool {
+	difference := dir.Compare(livedir.File{File: file})
+	return difference == livedir.Same || difference == livedir.OwnershipChanged
 }
 
 // storeOriginal saves the original files as a generation, records that generation in

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -35,6 +36,7 @@ type change struct {
 
 	// The progress, which is updated as the steps run.
 	liveDir *livedir.Dir
+	update  *liveUpdate // the staged changes to liveDir
 	// journal is the install journal, including the entries of an interrupted earlier change. It is
 	// nil once this change has finished.
 	journal *record.Journal
@@ -152,7 +154,7 @@ func (c *change) planPreviousGeneration(ctx context.Context, hs *hostState) (err
 // earlier steps, except that adopted original files stay adopted.
 func (c *change) apply(ctx context.Context, hs *hostState) error {
 	beginJournal := func(hs *hostState) error { return c.beginJournal(ctx, hs) }
-	if err := hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles, beginJournal, c.switchFiles, c.applySettings); err != nil {
+	if err := hs.run(c.prepareLiveDir, c.storeGeneration, c.planFiles, c.stageFiles, beginJournal, c.switchFiles, c.applySettings); err != nil {
 		if c.liveDir != nil {
 			defer c.liveDir.Close()
 		}
@@ -189,8 +191,7 @@ func (c *change) prepareLiveDir(hs *hostState) error {
 		return err
 	}
 	c.liveDir = dir
-	addsFiles := len(hs.current.obsoleteNames(c.next)) > 0
-	if !hs.config.Set.usesSymlink() && hs.pathState != dirlink.Absent && addsFiles {
+	if !hs.config.Set.usesSymlink() && hs.pathState != dirlink.Absent {
 		return adoptFiles(hs, c)
 	}
 	return nil
@@ -235,6 +236,27 @@ func (c *change) storeGeneration(hs *hostState) error {
 	return hs.store.Write(c.next.number, c.next.files, c.dropIns...)
 }
 
+// planFiles decides which entries of the live directory change, and protects the site's files among them.
+func (c *change) planFiles(hs *hostState) (err error) {
+	if c.update, err = planUpdate(hs, c.liveDir, c.next, hs.current); err != nil {
+		return err
+	}
+	c.update.needed = c.next.liveNames()
+	planned := slices.Clone(c.update.write)
+	if err := c.update.protect(hs, c.liveDir, hs.current); err != nil {
+		return err
+	}
+	for _, file := range planned {
+		if slices.Contains(c.update.names(), file.Name) {
+			continue
+		}
+		if err := keepOriginals(hs, file.File); err != nil {
+			return err
+		}
+	}
+	return noteReplacedOriginals(hs, c)
+}
+
 // stageFiles writes the new files to a staging directory inside the live directory. Services do not
 // see them yet.
 func (c *change) stageFiles(hs *hostState) error {
@@ -244,7 +266,7 @@ func (c *change) stageFiles(hs *hostState) error {
 		// event for its deletion.
 		c.liveDir.CopyBackups()
 	}
-	return c.liveDir.Stage(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current))
+	return c.liveDir.Stage(c.update.write, c.update.remove)
 }
 
 // beginJournal updates the [record.Original] and then writes the install journal. From this point
@@ -283,7 +305,7 @@ const watcherDelay = 20 * time.Millisecond
 // switchFiles renames the staged files into the live directory, and then makes their generation
 // current. It also creates the certificate set's symlink if that is missing.
 func (c *change) switchFiles(hs *hostState) error {
-	if err := c.liveDir.Switch(hs.liveFiles(c.next), c.next.obsoleteNames(hs.current)); err != nil {
+	if err := c.liveDir.Switch(c.update.write, c.update.remove); err != nil {
 		return err
 	}
 	needsReload := slices.ContainsFunc(hs.services, func(svc *managedService) bool { return svc.action != ActNone })
@@ -391,6 +413,8 @@ func (c *change) close(hs *hostState) error {
 	if err == nil && current == c.next.number {
 		err = hs.store.Prune(current, hs.lastVerified.number, hs.original.Generation())
 		for _, removal := range c.removals {
+			hs.config.Log.Info("removed omen-agent's files of a Keylime component that is no longer configured", "component", removal.component,
+				"folder", hs.config.Set.Folder, "files", lists.Filter(removal.files, func(name string) bool { return slices.Contains(c.update.names(), name) }))
 			restrictErr := removal.restrictPreviousFiles(hs)
 			err = errors.Join(err, restrictErr)
 		}

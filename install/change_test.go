@@ -55,7 +55,7 @@ func TestFailedSwitchDoesNotMakeGenerationCurrent(t *testing.T) {
 	for _, obstacle := range []string{webKeyPath, webStoreDir + "current.new"} {
 		h := newAdoptedHost(t)
 		hs, c := h.planInstall(h.webItem())
-		must.OK(t, hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
+		must.OK(t, hs.run(c.prepareLiveDir, c.storeGeneration, c.planFiles, c.stageFiles))
 		defer c.liveDir.Close()
 		must.OK(t, c.beginJournal(t.Context(), hs))
 		h.obstruct(obstacle)

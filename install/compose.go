@@ -133,8 +133,7 @@ func filesToCarryOver(ctx context.Context, hs *hostState) ([]safefs.File, error)
 }
 
 // composeGeneration builds a new generation in memory from the CA files, the new certificates, and
-// every old file that is not replaced. Unmanaged files are kept too, because a service's
-// configuration may refer to them.
+// omen-agent's old files that are not replaced.
 func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err error) {
 	next = snapshot{number: record.None, managed: true}
 	if next.files, err = buildTrustFiles(hs.config, hs.members, old); err != nil {
@@ -147,15 +146,22 @@ func composeGeneration(hs *hostState, old []safefs.File) (next snapshot, err err
 		}
 		next.files = append(next.files, files...)
 	}
-	next.files = append(next.files, carryOver(hs.members, old, next.files)...)
+	next.files = append(next.files, carryOver(hs.members, withoutSiteFiles(hs, old), next.files)...)
 	// Sort the files by name, as loadGeneration does.
 	slices.SortFunc(next.files, func(a, b safefs.File) int { return cmp.Compare(a.Name, b.Name) })
 
-	// The store would accept this many files, but could not read the generation back.
-	if len(next.files) > record.MaxFiles {
-		return next, errhint.Errorf(hs.location().CleanupHint(), "the certificate set would have %d files, but at most %d are allowed", len(next.files), record.MaxFiles)
-	}
 	return next, inheritPermissions(hs, old, next.files)
+}
+
+// withoutSiteFiles drops the site's files from old, except for the key pairs of configured certificates.
+func withoutSiteFiles(hs *hostState, old []safefs.File) []safefs.File {
+	areOriginals := hs.needsAdoption || !hs.current.managed
+	return slices.DeleteFunc(slices.Clone(old), func(file safefs.File) bool {
+		if slices.ContainsFunc(hs.members, func(m *member) bool { return file.Name == m.item.Name+".crt" || file.Name == m.item.Name+".key" }) {
+			return false
+		}
+		return areOriginals || slices.Contains(hs.current.neighbours, file.Name)
+	})
 }
 
 // sealedKeyMode lets the owner of a key read the sealed key file. That file is useless without this

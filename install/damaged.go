@@ -78,8 +78,7 @@ func moveDamagedAside(hs *hostState) error {
 }
 
 // repairCurrentGeneration repairs a store that has lost its current generation or the symlink to
-// it. Without this repair, the installed files would appear to be unmanaged, and a renewal would
-// refuse to replace them.
+// it. Without this repair, the installed files would appear to be unmanaged.
 func repairCurrentGeneration(hs *hostState) error {
 	// An interrupted first installation legitimately has no current generation.
 	if hs.current.exists() || hs.journal != nil && hs.journal.From == record.None {
@@ -130,20 +129,6 @@ func countFilesInUse(hs *hostState, dir *livedir.Dir, snap snapshot) (count int)
 		}
 	}
 	return count
-}
-
-// withoutLostFiles removes from names the files that omen-agent installed but whose stored copies
-// are lost.
-func withoutLostFiles(hs *hostState, names []string) ([]string, error) {
-	if !hs.current.managed {
-		return names, nil
-	}
-	manifest, _, err := hs.store.Inspect(hs.current.number)
-	// If the entire generation is lost, assume that omen-agent installed all of the named files.
-	if err != nil || manifest == nil && len(hs.current.files) == 0 {
-		return nil, err
-	}
-	return slices.DeleteFunc(names, func(name string) bool { return manifest.Entry(name) != nil }), nil
 }
 
 // hasLostFiles reports whether a managed generation is known to have missing or modified files.

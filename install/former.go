@@ -32,8 +32,8 @@ type formerComponent struct {
 
 // A componentRemoval uninstalls one former component.
 type componentRemoval struct {
+	component string
 	files     []string
-	originals []safefs.File // the operator's files that had those names
 	settings  []keylime.Change
 }
 
@@ -55,8 +55,7 @@ func planRemovals(ctx context.Context, hs *hostState) (removals []componentRemov
 	return removals
 }
 
-// findFormerComponents reads the managed drop-ins that no member needs. Only they prove that a file is
-// from omen-agent, because a generation also holds the operator's files.
+// findFormerComponents reads the managed drop-ins that no member needs.
 func findFormerComponents(hs *hostState) (formers []formerComponent) {
 	pushAgent := findMember(hs.members, keylime.PushAgent)
 	for _, component := range configuredComponents(hs) {
@@ -111,8 +110,8 @@ func (f formerComponent) planRemoval(ctx context.Context, hs *hostState, formers
 	if err := checkUnreferenced(hs, f.files, formers); err != nil {
 		return removal, err
 	}
-	removal.files = f.files
-	if removal.originals, err = originalsNamed(hs, f.files); err != nil {
+	removal = componentRemoval{component: f.name, files: f.files}
+	if err := checkOriginalsStored(hs, f.files); err != nil {
 		return removal, err
 	}
 	if f.isReplaced {
@@ -183,35 +182,30 @@ func checkUnreferenced(hs *hostState, files []string, formers []formerComponent)
 	return nil
 }
 
-// originalsNamed returns those of the original files that have one of the given names.
-func originalsNamed(hs *hostState, names []string) (originals []safefs.File, err error) {
+// checkOriginalsStored returns an error if an original file with one of the names could not be restored.
+func checkOriginalsStored(hs *hostState, names []string) error {
 	dir := copyOriginal(hs).Folder
 	if dir == nil {
-		return nil, nil
+		return nil
 	}
 	stored, err := hs.loadGeneration(dir.Generation)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, recorded := range dir.Files {
-		if !slices.Contains(names, recorded.Name) {
-			continue
-		}
 		file, _ := fileset.Find(stored.files, recorded.Name)
-		if len(file.Content) == 0 {
-			return nil, fmt.Errorf("the stored copy of the original %s is lost", recorded.Name)
+		if slices.Contains(names, recorded.Name) && len(file.Content) == 0 {
+			return fmt.Errorf("the stored copy of the original %s is lost", recorded.Name)
 		}
-		originals = append(originals, file)
 	}
-	return originals, nil
+	return nil
 }
 
-// withoutRemoved returns files with the original files in place of those of the removed components.
+// withoutRemoved returns files without those of the removed components.
 func withoutRemoved(files []safefs.File, removals []componentRemoval) []safefs.File {
 	files = slices.Clone(files)
 	for _, removal := range removals {
 		files = slices.DeleteFunc(files, func(file safefs.File) bool { return slices.Contains(removal.files, file.Name) })
-		files = append(files, removal.originals...)
 	}
 	return files
 }

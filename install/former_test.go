@@ -131,8 +131,23 @@ func TestFormerTenantKeepsFilesOfRecreatedDirectory(t *testing.T) {
 	h.renewRegistrarAnd(h.item("tenant", keylime.Tenant))
 	h.remove("etc/keylime/certs")
 	h.write("etc/keylime/certs/tenant.key", "the operator's", 0o600)
+	for range 2 {
+		h.renewRegistrarAnd()
+		h.checkContent(keylimeLiveDir+"/tenant.key", "the operator's")
+	}
+}
+
+func TestFormerTenantLeavesSiteKeyPair(t *testing.T) {
+	t.Parallel()
+	h := newTestHost(t)
+	h.renewRegistrarAnd(h.tenantItem())
+	own := h.tenantItem()
+	h.replace(keylimeLiveDir+"/tenant.key", string(own.Key))
+	h.replace(keylimeLiveDir+"/tenant.crt", string(own.Chain))
 	h.renewRegistrarAnd()
-	h.checkExists(keylimeCurrentDir+"/tenant.key", true)
+	h.checkExists(keylimeCurrentDir+"/tenant.key", false)
+	h.checkContent(keylimeLiveDir+"/tenant.key", string(own.Key))
+	h.checkContent(keylimeLiveDir+"/tenant.crt", string(own.Chain))
 }
 
 func TestPushAgentRemovesFilesOfPullAgentUntilRollback(t *testing.T) {

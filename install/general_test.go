@@ -195,7 +195,7 @@ func TestUninstallWarnsAboutStoppedService(t *testing.T) {
 	must.OK(t, renewErr)
 	result, err := h.installer.Uninstall(t.Context(), []Item{item})
 	must.OK(t, err)
-	if len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], "is stopped; before it starts, change its configuration so that it no longer uses /etc/web/omen") {
+	if len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], "is stopped; before it starts, make sure that its configuration no longer uses omen-agent's files in /etc/web/omen") {
 		t.Errorf("warnings %q", result.Warnings)
 	}
 }

@@ -168,7 +168,7 @@ func addTimeoutHint(set Set, svc *managedService, err error) error {
 // that could explain it: a different key owner, or a change from RSA to ECDSA.
 func addLikelyCauses(hs *hostState, next snapshot, svc *managedService, err error) error {
 	var causes, hints []string
-	for _, old := range hs.liveFiles(hs.lastVerified) {
+	for _, old := range hs.liveFiles(hs.lastVerified.withNeighbours()) {
 		if replacement, ok := fileset.Find(next.files, old.Name); ok && replacement.UID != old.UID && bytes.Contains(old.Content, []byte("PRIVATE KEY-----")) {
 			user := hs.config.accounts().ByUID(old.UID, old.GID).Name
 			causes = append(causes, fmt.Sprintf("%s was previously owned by user %s", old.Name, user))

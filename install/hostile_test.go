@@ -63,12 +63,12 @@ func TestFIFOAsConfigFileDoesNotHang(t *testing.T) {
 	}
 }
 
-// An adopted directory may already contain record.MaxFiles files. Adding the new files would exceed
-// that limit, so the installation must fail without changing anything.
+// The store could not read back more than record.MaxFiles original files, so the installation must fail
+// without changing anything.
 func TestInstallRejectsTooManyFiles(t *testing.T) {
 	h := newTestHost(t)
 	h.writeManualSetup()
-	for n := range record.MaxFiles - 5 { // writeManualSetup has written five files
+	for n := range record.MaxFiles - 4 { // writeManualSetup has written five files
 		h.write(fmt.Sprintf("etc/keylime/certs/more-%03d.crt", n), string(h.ca.IntermediatePEM), 0o644)
 	}
 	before := h.snapshot("etc")

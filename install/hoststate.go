@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sitefile"
 )
 
 // hostState is the state of the host as an installation finds it: the store, the certificate set's
@@ -24,6 +25,7 @@ import (
 // new generation has been stored.
 type hostState struct {
 	config installerConfig
+	notes  *sitefile.Notes // nil if only the log gets the notes
 
 	// The contents of the store.
 	store          generation.Store
@@ -68,6 +70,7 @@ func (hs *hostState) run(steps ...func(*hostState) error) error {
 // installed. It may create or repair the store, and clean up after an interrupted installation. It
 // changes nothing else.
 func (hs *hostState) prepare(ctx context.Context, items []Item) error {
+	hs.notes = sitefile.NotesOf(ctx)
 	if err := checkNoReloadRunning(ctx, hs.config, items); err != nil {
 		return err
 	}

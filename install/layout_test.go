@@ -101,10 +101,9 @@ func TestInstallReplacesOnlyItsOwnFiles(t *testing.T) {
 	}
 	h.write("etc/web/omen/later.pem", "put there later", 0o644)
 	item.Files.Leaf = "later.pem"
-	if err := h.renew(item); err == nil || h.read("etc/web/omen/later.pem") != "put there later" {
-		t.Errorf("an unmanaged file was replaced: %v", err)
-	}
-	must.OK(t, os.Remove(h.path("etc/web/omen/later.pem")))
+	must.OK(t, h.renew(item))
+	h.checkCopies("put there later")
+	h.remove("var/lib/omen-agent/replaced.d")
 	_, err := h.installer.Uninstall(t.Context(), []Item{item})
 	must.OK(t, err)
 	h.checkUninstalled(etc)

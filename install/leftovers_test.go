@@ -125,17 +125,15 @@ func TestLostOriginalGenerationIsNotRecreated(t *testing.T) {
 	}
 }
 
-func TestDamagedStoreDoesNotAllowReplacingOperatorsFile(t *testing.T) {
+func TestDamagedStoreStillTellsOperatorsFileFromOwn(t *testing.T) {
 	for _, lost := range []string{generation.ManifestName, "web.key"} {
 		h := newAdoptedHost(t)
 		h.remove(webCurrentDir + "/" + lost)
 		h.write(webLiveDir+"site.pem", "theirs", 0o600)
 		item := h.webItem()
 		item.Files.Leaf = "site.pem"
-		if err := h.renew(item); err == nil || h.read(webLiveDir+"site.pem") != "theirs" {
-			t.Errorf("without %s, the file was replaced: %v", lost, err)
-		}
-		must.OK(t, h.renew(h.webItem()))
+		must.OK(t, h.renew(item))
+		h.checkCopies("theirs")
 	}
 }
 
@@ -317,7 +315,7 @@ func TestReadErrorStopsChangesToLiveDirectory(t *testing.T) {
 	c := &change{next: snapshot{files: []safefs.File{{Name: "site.pem"}}}}
 	c.liveDir = must.Get(livedir.Open(h.root, hs.config.Set.Folder))(t)
 	defer c.liveDir.Close()
-	adopt := func(hs *hostState) error { return adoptFiles(hs, c) }
+	adopt := func(hs *hostState) error { return c.planFiles(hs) }
 	repair := func(hs *hostState) error { _, err := findDamage(hs, true); return err }
 	carry := func(hs *hostState) error { _, err := filesToCarryOver(t.Context(), hs); return err }
 	before := h.snapshot("etc")

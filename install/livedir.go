@@ -5,65 +5,132 @@ package install
 import (
 	"errors"
 	"path"
+	"slices"
 	"syscall"
 
 	"funlab.casa/omen/install/internal/livedir"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// populateLiveDir installs the files of snap in dir, and removes files that exist only in the
-// generations in others. It first tries to restore the backups of the last change, because that
-// needs no free disk space.
-func populateLiveDir(hs *hostState, dir *livedir.Dir, snap snapshot, others ...snapshot) error {
-	files := hs.liveFiles(snap)
-	obsolete := snap.obsoleteNames(others...)
-	if dir.Matches(files, obsolete) {
-		return nil
+// planUpdate returns the update that takes dir from the generations in from to target.
+func planUpdate(hs *hostState, dir *livedir.Dir, target snapshot, from ...snapshot) (*liveUpdate, error) {
+	managed := lists.Filter(from, func(snap snapshot) bool { return snap.managed })
+	update := &liveUpdate{write: hs.liveFiles(target), remove: target.obsoleteNames(managed...)}
+	involvesOriginal := !target.managed || len(managed) < len(from)
+	if !hs.config.Set.usesSymlink() || len(update.remove) == 0 && !involvesOriginal {
+		return update, nil
 	}
-	// Try the backups first. If they are missing or belong to another generation, the files are
-	// written from the store below.
-	if err := dir.Rollback(); err == nil && dir.Matches(files, obsolete) {
-		return nil
-	}
-	if err := dir.Stage(files, obsolete); err != nil {
+	return update, update.addKeylimeOriginals(hs, dir, target)
+}
+
+// addKeylimeOriginals returns Keylime's original files to the names that the update frees. It also
+// sets the modes of the other original files, unless the site has changed them. Those modes are
+// stricter beside a managed generation, because every user can enter the live directory.
+func (u *liveUpdate) addKeylimeOriginals(hs *hostState, dir *livedir.Dir, target snapshot) error {
+	original, err := hs.loadGeneration(hs.original.Generation())
+	if err != nil {
 		return err
 	}
-	return dir.Switch(files, obsolete)
-}
-
-// resetLiveDir is like populateLiveDir, for a directory in which an interrupted installation may
-// have left files from two generations.
-func resetLiveDir(hs *hostState, dir *livedir.Dir, snap snapshot) (err error) {
-	var interrupted snapshot
-	if hs.journal != nil {
-		if interrupted, err = hs.loadGeneration(hs.journal.To); err != nil {
-			return err
+	for _, stored := range original.files {
+		wanted := livedir.File{File: stored}
+		other := livedir.File{File: hs.original.Folder.WithOriginalOwnership(stored)}
+		if !target.managed {
+			wanted, other = other, wanted
+		}
+		switch {
+		case len(stored.Content) == 0, slices.Contains(target.liveNames(), stored.Name):
+		case slices.Contains(u.remove, stored.Name) && dir.Compare(wanted) != livedir.Missing:
+			u.leave(stored.Name)
+			u.write = append(u.write, wanted)
+		case wanted.Mode != other.Mode && dir.Compare(other) == livedir.Same:
+			u.write = append(u.write, wanted)
 		}
 	}
-	return populateLiveDir(hs, dir, snap, hs.current, interrupted)
+	return nil
 }
 
-// createLiveDir creates the named directory and fills it with the files of the current generation.
-func createLiveDir(hs *hostState, name string) error {
+// apply carries out the update, unless dir matches it already.
+func (u *liveUpdate) apply(dir *livedir.Dir) error {
+	if dir.Matches(u.write, u.remove) {
+		return nil
+	}
+	if err := dir.Stage(u.write, u.remove); err != nil {
+		return err
+	}
+	return dir.Switch(u.write, u.remove)
+}
+
+// restoreBackups undoes the last change to dir, which needs no free disk space. Without backups, the
+// error wraps [fs.ErrNotExist].
+func restoreBackups(hs *hostState, dir *livedir.Dir, likely ...snapshot) error {
+	names, err := dir.SwitchedNames()
+	if err != nil {
+		return err
+	}
+	update := liveUpdate{remove: names, needed: names}
+	if err := update.protect(hs, dir, likely...); err != nil {
+		return err
+	}
+	return dir.Rollback()
+}
+
+// rollBackLiveDir returns dir to target, after a change to the generation abandoned.
+func rollBackLiveDir(hs *hostState, dir *livedir.Dir, target, abandoned snapshot) error {
+	var backupErr error
+	if target.number != abandoned.number {
+		// Try the backups first. If they are missing or belong to another generation, the files are
+		// written from the store below.
+		backupErr = safefs.IgnoreNotExist(restoreBackups(hs, dir, target, abandoned))
+	}
+	update, err := planUpdate(hs, dir, target, abandoned, hs.current)
+	if err != nil {
+		return err
+	}
+	update.isRollback = true
+	if backupErr != nil { // a foreign file may then be from after the change
+		update.needed = update.names()
+	}
+	if err := update.protect(hs, dir, target, abandoned); err != nil {
+		return err
+	}
+	return update.apply(dir)
+}
+
+// createLiveDir creates the named directory, and fills it with all files of the current generation.
+// The directory may still have the files of the generations in earlier.
+func createLiveDir(hs *hostState, name string, earlier ...snapshot) error {
 	dir, err := livedir.Make(hs.config.Root, name)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	if err := populateLiveDir(hs, dir, hs.current); err != nil {
+	all := hs.current.withNeighbours()
+	update := liveUpdate{write: hs.liveFiles(all), remove: all.obsoleteNames(earlier...), needed: all.liveNames()}
+	if err := update.protect(hs, dir, all); err != nil {
+		return err
+	}
+	if err := update.apply(dir); err != nil {
 		return err
 	}
 	return dir.Clear()
 }
 
-// emptyLiveDir removes the files of all generations from the live directory.
+// emptyLiveDir removes the files of all generations from the live directory. Foreign files stay.
 func emptyLiveDir(hs *hostState) error {
 	return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		snapshots, err := loadAllGenerations(hs)
 		if err != nil {
 			return err
 		}
-		if err := dir.Remove(snapshot{}.obsoleteNames(snapshots...)); err != nil {
+		update := liveUpdate{isRollback: true}
+		for _, snap := range snapshots {
+			update.remove = lists.Union(update.remove, snap.withNeighbours().liveNames()...)
+		}
+		if err := update.protect(hs, dir, snapshots...); err != nil {
+			return err
+		}
+		if err := dir.Remove(update.remove); err != nil {
 			return err
 		}
 		return dir.Clear()

@@ -23,13 +23,17 @@ func recoverLiveDir(hs *hostState) error {
 	return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		switch {
 		case !hasLostFiles(hs, hs.current):
-			return resetLiveDir(hs, dir, hs.current)
+			interrupted, err := hs.loadGeneration(hs.journal.To)
+			if err != nil {
+				return err
+			}
+			return rollBackLiveDir(hs, dir, hs.current, interrupted)
 		case hs.current.number == hs.journal.To:
 			// The stored copy is damaged, but the live files need no repair. They were all switched
 			// before this generation became current.
 			return nil
 		}
-		return safefs.IgnoreNotExist(dir.Rollback())
+		return safefs.IgnoreNotExist(restoreBackups(hs, dir))
 	})
 }
 

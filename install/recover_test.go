@@ -97,7 +97,7 @@ func TestUninstallAfterCrashRestoresOriginalFiles(t *testing.T) {
 func (h *testHost) crashAfterReplacing(replaced int, item Item) {
 	h.t.Helper()
 	hs, c := h.planInstall(item)
-	must.OK(h.t, hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
+	must.OK(h.t, hs.run(c.prepareLiveDir, c.storeGeneration, c.planFiles, c.stageFiles))
 	defer c.liveDir.Close()
 	must.OK(h.t, c.beginJournal(h.t.Context(), hs))
 	files := hs.liveFiles(c.next)

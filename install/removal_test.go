@@ -67,7 +67,7 @@ func TestFailedUninstallKeepsStoreAndFiles(t *testing.T) {
 				h.write(webOriginalDir+strconv.Itoa(n), "x", 0o600)
 			}
 		},
-		"file cannot be replaced":    func(h *testHost) { h.obstruct(webKeyPath) },
+		"file cannot be replaced":    func(h *testHost) { h.obstruct(webLiveDir + ".omen-next") },
 		"leftover cannot be removed": func(h *testHost) { h.obstruct("etc/web/.omen.omen-found") },
 	} {
 		t.Run(name, func(t *testing.T) {

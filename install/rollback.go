@@ -90,9 +90,9 @@ func switchToEarlierGeneration(hs *hostState, c *change, target snapshot, j *rec
 	var populateErr error
 	// If the stored copy is damaged, restore the backups of the files that services were using.
 	if hasLostFiles(hs, target) {
-		populateErr = c.liveDir.Rollback()
+		populateErr = restoreBackups(hs, c.liveDir, c.next)
 	} else {
-		populateErr = populateLiveDir(hs, c.liveDir, target, c.next)
+		populateErr = rollBackLiveDir(hs, c.liveDir, target, c.next)
 	}
 	if err := errors.Join(switchErr, populateErr); err != nil {
 		return err

@@ -28,7 +28,9 @@ type snapshot struct {
 	files   []safefs.File
 	managed bool // whether omen-agent issued the files; false for original files
 
-	readErr error // error from reading the generation's files, if any
+	// neighbours names the site's files among files. Keylime's live directory has them, but the site may change them.
+	neighbours []string
+	readErr    error // error from reading the generation's files, if any
 }
 
 // loadGeneration reads a generation from the store. If the generation does not exist, it returns a
@@ -41,7 +43,23 @@ func (hs *hostState) loadGeneration(number int) (snapshot, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return snapshot{number: record.None}, nil
 	}
-	return snapshot{number: number, files: files, managed: number > 0 && number != hs.original.Generation(), readErr: err}, err
+	snap := snapshot{number: number, files: files, managed: number > 0 && number != hs.original.Generation(), readErr: err}
+	if err == nil {
+		snap.neighbours, snap.readErr = findNeighbours(hs, snap)
+	}
+	return snap, snap.readErr
+}
+
+// holds reports whether s has a file with this name and content. Empty content is unknown content.
+func (s snapshot) holds(name string, content []byte) bool {
+	file, _ := fileset.Find(s.files, name)
+	return len(content) > 0 && bytes.Equal(file.Content, content)
+}
+
+// withNeighbours returns s with the site's files among its live files.
+func (s snapshot) withNeighbours() snapshot {
+	s.neighbours = nil
+	return s
 }
 
 func (s snapshot) exists() bool { return s.number != record.None }
@@ -136,7 +154,7 @@ func (s snapshot) describeCertificate(name string, leaf *x509.Certificate) Certi
 // certificate finds the new key already in place.
 func (s snapshot) liveNames() (names []string) {
 	for _, file := range s.files {
-		if fileset.IsLive(s.files, file.Name) {
+		if fileset.IsLive(s.files, file.Name) && !slices.Contains(s.neighbours, file.Name) {
 			names = append(names, file.Name)
 		}
 	}

@@ -23,7 +23,7 @@ func TestInstallRejectsReplacedStagingDirectory(t *testing.T) {
 	must.OK(t, h.renew(h.webItem()))
 	before := h.snapshotWithModes("etc")
 	hs, c := h.planInstall(h.webItem())
-	must.OK(t, hs.run(c.prepareLiveDir, c.storeGeneration, c.stageFiles))
+	must.OK(t, hs.run(c.prepareLiveDir, c.storeGeneration, c.planFiles, c.stageFiles))
 	defer c.liveDir.Close()
 	must.OK(t, c.beginJournal(t.Context(), hs))
 	must.OK(t, os.RemoveAll(h.path(staged)))

@@ -77,6 +77,7 @@ func findDamage(hs *hostState, repair bool) (all []Damage, err error) {
 	if err != nil || !hs.current.managed { // the operator is free to change original files
 		return all, err
 	}
+	all = slices.DeleteFunc(all, func(d Damage) bool { return d.Harm != Added && slices.Contains(hs.current.neighbours, d.File) })
 	kinds := map[livedir.Difference]DamageKind{livedir.Missing: Missing, livedir.Changed: Changed, livedir.OwnershipChanged: Reowned}
 	err = hs.config.withLiveDir(func(dir *livedir.Dir) error {
 		current := hs.current

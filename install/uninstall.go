@@ -7,18 +7,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"syscall"
 
 	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/dirlink"
 	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sitefile"
 )
 
 // Uninstalled describes the result of [Installer.Uninstall].
@@ -41,6 +40,7 @@ func (u *Uninstalled) warn(format string, args ...any) {
 // Uninstall restores the host to its state before the first installation. That covers the settings,
 // the symlinks to CA bundles, and the directory with its files, modes and owners. It restarts the
 // services that were running originally, stops the others, and removes all generations and records.
+// Files that the site has written since then stay, or are copied.
 // It is safe to run again after an interruption. It returns ErrNotInstalled if there is nothing to
 // remove.
 //
@@ -54,6 +54,7 @@ func (i *Installer) Uninstall(ctx context.Context, items []Item) (u *Uninstalled
 	requireIdle := func(hs *hostState) error { return checkNoReloadRunning(ctx, hs.config, items) }
 	err = i.runLocked(requireIdle, (*hostState).readStoreLocked, (*hostState).openParent, checkRestorable, checkLostOriginal, func(hs *hostState) error {
 		u = &Uninstalled{Folder: "nothing"}
+		hs.notes = sitefile.NotesOf(ctx)
 		hs.findServices(ctx, knownMembers(hs, items))
 		// Restore the settings before the files. The original settings already work at this point,
 		// because the files that they refer to also exist in the live directory.
@@ -150,100 +151,6 @@ func restoreSettings(hs *hostState) error {
 	return removeLinks(hs.config, copyOriginal(hs).Outputs)
 }
 
-// restoreOriginalFiles removes the managed files from the certificate set's path and restores the original
-// files.
-func (u *Uninstalled) restoreOriginalFiles(hs *hostState) error {
-	err := hs.readPathState()
-	switch {
-	case err != nil && !errors.Is(err, ErrNotAdoptable):
-		return err
-	case hs.config.Set.usesSymlink() && err != nil:
-		u.Folder = "left"
-		u.warn("%v", err)
-		return emptyLiveDir(hs)
-	case hs.config.Set.usesSymlink():
-		return hs.run(u.replaceLink, emptyLiveDir)
-	case hs.legacyLayout:
-		return u.replaceLink(hs)
-	case hs.original.Generation() == record.None:
-		return emptyLiveDir(hs)
-	}
-	if restored, err := alreadyRestored(hs); err != nil || restored {
-		u.Folder = "folder"
-		return err
-	}
-	return hs.config.withLiveDir(func(dir *livedir.Dir) error {
-		original, err := u.loadOriginal(hs)
-		if err != nil {
-			return err
-		}
-		if err := resetLiveDir(hs, dir, original); err != nil {
-			return err
-		}
-		if err := dir.Clear(); err != nil {
-			return err
-		}
-		dirRecord := hs.original.Folder
-		return dir.SetOwnership(dirRecord.Mode, dirRecord.UID, dirRecord.GID)
-	})
-}
-
-// alreadyRestored reports whether an interrupted uninstallation has already restored the original
-// files and begun to delete their stored copy. It relies on the order of removeStore, which deletes
-// the "current" symlink first, and each manifest before the rest of its generation.
-func alreadyRestored(hs *hostState) (bool, error) {
-	if hs.current.exists() {
-		return false, nil
-	}
-	dir, err := hs.store.Dir.OpenSubdir(generation.NameOf(hs.original.Generation()))
-	if errors.Is(err, fs.ErrNotExist) {
-		return true, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	defer dir.Close()
-	info, err := dir.Stat(generation.ManifestName)
-	return err == nil && info.Kind == safefs.Absent, err
-}
-
-// replaceLink replaces the certificate set's symlink with the original directory, or just removes
-// it if there was no such directory.
-func (u *Uninstalled) replaceLink(hs *hostState) error {
-	switch {
-	case hs.pathState == dirlink.Directory:
-		u.Folder = "folder"
-	case hs.original.Generation() != record.None:
-		original, err := u.loadOriginal(hs)
-		if err != nil {
-			return err
-		}
-		return hs.location().RestoreDir(hs.pathState, hs.original.Folder, original.files)
-	case hs.pathState == dirlink.Linked:
-		if err := hs.parent.Remove(hs.config.Set.base()); err != nil {
-			return err
-		}
-		return hs.parent.Sync()
-	}
-	return nil
-}
-
-// loadOriginal returns the stored original files. It adds a warning for each file that was modified
-// or lost in the store.
-func (u *Uninstalled) loadOriginal(hs *hostState) (snapshot, error) {
-	u.Folder = "folder"
-	_, damage, err := hs.store.Inspect(hs.original.Generation())
-	if err != nil {
-		return snapshot{}, err
-	}
-	for _, d := range damage {
-		if d.Lost() {
-			u.warn("the stored copy of the original files has changed: %s", d)
-		}
-	}
-	return hs.loadGeneration(hs.original.Generation())
-}
-
 // restoreService restarts a service that was running originally, and stops one that was not. A
 // missing or masked service only causes a warning.
 func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *member) error {
@@ -284,9 +191,9 @@ func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, 
 			err = svc.loadNewFiles(ctx, 0)
 		}
 	case running:
-		u.warn("%s keeps running with the old files; before it restarts, change its configuration so that it no longer uses %s", name, hs.config.Set.Folder)
+		u.warn("%s keeps running with the old files; before it restarts, make sure that its configuration no longer uses omen-agent's files in %s", name, hs.config.Set.Folder)
 	default:
-		u.warn("%s is stopped; before it starts, change its configuration so that it no longer uses %s", name, hs.config.Set.Folder)
+		u.warn("%s is stopped; before it starts, make sure that its configuration no longer uses omen-agent's files in %s", name, hs.config.Set.Folder)
 	}
 	if unfinished, ok := errors.AsType[*service.UnfinishedError](err); ok {
 		u.warn("%v, and was left running", unfinished)
@@ -358,7 +265,7 @@ func (u *Uninstalled) removeStateDir(hs *hostState) error {
 	if slices.Contains(names, cfg.Set.Name) {
 		u.warn("%s/%s was not removed: it contains files that are not from omen-agent, or damaged state that was moved aside", cfg.StateDir, cfg.Set.Name)
 	}
-	if slices.ContainsFunc(names, func(name string) bool { return name != lockFile && name != "state" }) {
+	if slices.ContainsFunc(names, func(name string) bool { return name != lockFile && name != "state" && name != sitefile.DirName }) {
 		return state.Sync()
 	}
 	if err := state.Remove(lockFile); err != nil {

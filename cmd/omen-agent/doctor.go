@@ -75,7 +75,8 @@ func printDoctorSummary(w io.Writer, results []doctor.Result) {
 	var shown []doctor.Result
 	for _, r := range results {
 		counts[r.Status]++
-		if r.Status == doctor.Problem || r.Status == doctor.Warning || r.Check == doctor.AcceptanceCheck && r.Status == doctor.OK {
+		isInformative := r.Check == doctor.AcceptanceCheck || r.Check == doctor.CopiesCheck
+		if r.Status == doctor.Problem || r.Status == doctor.Warning || isInformative && r.Status == doctor.OK {
 			shown = append(shown, r)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sitefile"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -45,11 +46,13 @@ func (r *renewCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	}
 	defer a.WakeDaemon()
 	stopProgress := inv.startProgress(a)
-	outcome, err := a.Renew(inv.ctx, reasons)
+	ctx, notes := sitefile.Collect(inv.ctx)
+	outcome, err := a.Renew(ctx, reasons)
 	stopProgress()
 	if err != nil {
 		return addUnitLocation(inv, a.Config(), err)
 	}
+	outcome.SiteFiles = notes.Lines
 	if warning := doctor.AutoRenewalAlarm(inv.ctx, a.ConflictSearch()); warning != nil {
 		inv.log.Warn(warning.Reason)
 	}

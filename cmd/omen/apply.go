@@ -132,7 +132,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()
 	r.OnlyHosts = c.Hosts
-	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait}
+	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait, OnSiteFile: s.printHostNote}
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {
 		r.Options.Version = packages[0].Version
@@ -235,6 +235,12 @@ func printProgress(w io.Writer, p rollout.Progress) {
 	default:
 		termsafe.Fprintf(w, "Updating %s over SSH (%s)...\n", p.Diff.Host, p.Diff.SSH)
 	}
+}
+
+func (s *session) printHostNote(host, note string) {
+	s.progressMu.Lock()
+	defer s.progressMu.Unlock()
+	termsafe.Fprintf(s.stderr, "%s: %s\n", host, note)
 }
 
 // printWait names the service or reload command that keeps a host from finishing.

@@ -48,7 +48,7 @@ func (c *renewCommand) Run(s *session) error {
 	if err := checkHostsListed(file, c.Hosts); err != nil {
 		return err
 	}
-	client := &remote.Client{OnWait: s.printWait}
+	client := &remote.Client{OnWait: s.printWait, OnSiteFile: s.printHostNote}
 	var results []renewResult
 	var failed []string
 	for _, name := range lists.Union(nil, c.Hosts...) {
@@ -94,7 +94,7 @@ func (f renewFlags) runPlanAndRenew(s *session, p *plan.Plan, yes bool, names []
 	if err := s.runPlan(p, yes); err != nil || p.Done == 0 {
 		return err
 	}
-	client := &remote.Client{OnWait: s.printWait}
+	client := &remote.Client{OnWait: s.printWait, OnSiteFile: s.printHostNote}
 	results := openbao.ParallelMap(hosts, func(h *fleet.Host) renewResult { return renewHost(s.ctx, client, h) })
 	printRenewals(s.stderr, results)
 	for _, r := range results {

@@ -171,6 +171,33 @@ func (d *Dir) ReadExisting(names []string, limit int64) ([]safefs.File, error) {
 	return files, nil
 }
 
+// Names returns the names of all entries, except for the staging directory.
+func (d *Dir) Names() ([]string, error) {
+	names, err := d.dir.Names()
+	return slices.DeleteFunc(names, func(name string) bool { return name == StagingName }), err
+}
+
+// ReadEntry reads a regular file, or the target of a symlink. The file may have a backup.
+func (d *Dir) ReadEntry(name string, limit int64) (File, error) {
+	file, err := d.dir.ReadHardLinked(name, limit)
+	if !errors.Is(err, safefs.ErrUnsafeFile) {
+		return File{File: file}, err
+	}
+	target, linkErr := d.dir.ReadLink(name)
+	if errors.Is(linkErr, unix.EINVAL) {
+		return File{}, err
+	}
+	return File{File: safefs.File{Name: name}, Link: target}, linkErr
+}
+
+// MoveInto moves an entry to another directory of the same file system.
+func (d *Dir) MoveInto(name string, other *Dir) error {
+	if err := d.dir.RenameInto(name, other.dir, name); err != nil {
+		return err
+	}
+	return other.dir.Sync()
+}
+
 // LinksInto reports whether the named entry is a symlink to a path below dir.
 func (d *Dir) LinksInto(name, dir string) bool {
 	target, err := d.dir.ReadLink(name)
@@ -472,4 +499,24 @@ func (d *Dir) restoreBackup(staging *safefs.Dir, name string) error {
 		return err
 	}
 	return staging.Remove(tempName)
+}
+
+// SwitchedNames returns the names that [Dir.Rollback] would overwrite or remove. If nothing is staged,
+// the error wraps [fs.ErrNotExist].
+func (d *Dir) SwitchedNames() (names []string, err error) {
+	staging, err := d.openStaging()
+	if err != nil {
+		return nil, err
+	}
+	defer staging.Close()
+	entries, err := staging.Names()
+	for _, entry := range entries {
+		if name, ok := strings.CutPrefix(entry, backupPrefix); ok {
+			names = append(names, name)
+		}
+		if name, ok := strings.CutPrefix(entry, absentPrefix); ok && !slices.Contains(entries, stagedPrefix+name) {
+			names = append(names, name)
+		}
+	}
+	return names, err
 }

@@ -38,7 +38,8 @@ type Outcome struct {
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // see [Record.EntityPolicies]
 	ExpiredCRLs    map[string]time.Time         `json:"old_crls,omitempty"`        // see [Record.ExpiredCRLs]
 
-	Started []string `json:"started,omitempty"` // stopped units that the renewal has started
+	Started   []string `json:"started,omitempty"`    // stopped units that the renewal has started
+	SiteFiles []string `json:"site_files,omitempty"` // notes on the site's files that the renewal has replaced or left
 
 	Secrets   []secrets.Status `json:"secrets,omitempty"`
 	ResealErr error            `json:"-"` // why a secret could not be sealed to this renewal's PCR policy

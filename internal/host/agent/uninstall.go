@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sitefile"
 )
 
 // RollbackResult describes the result of [Agent.Rollback].
@@ -104,6 +105,7 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 	if err := os.RemoveAll(filepath.Join(a.root(), config.LastValidDir)); err != nil {
 		combined.Warnings = append(combined.Warnings, "cannot remove the copy of agent.toml: "+err.Error())
 	}
+	combined.Warnings = append(combined.Warnings, a.describeCopies()...)
 	if len(summaries) == 0 {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
@@ -111,6 +113,18 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		combined.Folder = strings.Join(summaries, ", ")
 	}
 	return combined, step.Wrap(StepInstall, "", err)
+}
+
+// describeCopies lists the copies of the site's files, which outlast the uninstallation.
+func (a *Agent) describeCopies() (lines []string) {
+	copies, err := sitefile.List(a.root(), install.DefaultStateDir)
+	if err != nil {
+		return []string{"cannot list the copies of replaced files: " + err.Error()}
+	}
+	for _, file := range copies {
+		lines = append(lines, "kept "+file+", a copy of a file that omen-agent has replaced")
+	}
+	return lines
 }
 
 // checkNoOrphans returns an error unless it can confirm that every installed certificate set is

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"os"
 	"path"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +17,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sitefile"
 )
 
 func systemChecks() []Check {
@@ -44,6 +46,11 @@ func systemChecks() []Check {
 			Name: "state-folder", Area: AreaInstall, run: checkStateDir,
 			Description: "`/var/lib/omen-agent` is owned by root and is not writable by other users.",
 			Hint:        "chown root: " + install.DefaultStateDir + " && chmod 0711 " + install.DefaultStateDir,
+		},
+		{
+			Name: CopiesCheck, Area: AreaInstall, needsRoot: true, run: listCopies,
+			Description: "Lists the copies of your files that omen-agent has had to replace. They are not a problem.",
+			Hint:        `see "What Omen replaces and deletes" in the manual`,
 		},
 	}
 }
@@ -149,4 +156,17 @@ func checkStateDir(_ context.Context, env *checkEnv) []Result {
 		return problemResult(install.DefaultStateDir, "", "mode %04o lets users other than root write there", stat.Mode&0o777)
 	}
 	return okResult(install.DefaultStateDir, "mode %04o, owned by root", stat.Mode&0o777)
+}
+
+// CopiesCheck is the name of the check that lists the copies of replaced files.
+const CopiesCheck = "replaced-files"
+
+func listCopies(_ context.Context, env *checkEnv) []Result {
+	copies, err := sitefile.List(env.hostPath("/"), install.DefaultStateDir)
+	if err != nil {
+		return unreadableResult(filepath.Join(install.DefaultStateDir, sitefile.DirName), err)
+	}
+	return checkEach(copies, "omen-agent has kept no copies", func(file string) []Result {
+		return okResult(file, "a copy of a file that omen-agent has replaced")
+	})
 }

@@ -163,6 +163,12 @@ var systemCheckTests = map[string]func(*testing.T){
 			}
 		}
 	},
+	CopiesCheck: func(t *testing.T) {
+		h := newHostWithoutTPM(t)
+		h.wantResult(CopiesCheck, NotApplicable, "no copies")
+		h.writeFile("var/lib/omen-agent/replaced.d/web.ca.crt.1", "theirs", 0o600)
+		h.wantResult(CopiesCheck, OK, "replaced.d/web.ca.crt.1")
+	},
 	"state-folder": func(t *testing.T) {
 		h := newHostWithoutTPM(t)
 		must.OK(t, os.MkdirAll(h.path("var/lib/omen-agent"), 0o711))

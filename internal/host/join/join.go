@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/sitefile"
 )
 
 // Join holds the parameters and the state of one attempt to join a fleet. Set the exported fields,
@@ -72,6 +73,8 @@ type Result struct {
 	Profiles map[string]string `json:"profiles,omitempty"`
 	// Started holds the units that were stopped before the join and are running now, keyed by certificate.
 	Started map[string]string `json:"started,omitempty"`
+	// SiteFiles has notes on the site's files that the join has replaced or left.
+	SiteFiles []string `json:"site_files,omitempty"`
 
 	incomplete bool // whether the system trust store lacks a root
 }
@@ -95,9 +98,13 @@ func (j *Join) Run(ctx context.Context) (*Result, error) {
 	if err := config.RestrictApplied(j.ConfigPath); err != nil {
 		j.Log.Warn("cannot hide the applied settings from other users", "error", err)
 	}
+	ctx, notes := sitefile.Collect(ctx)
 	result, err := j.runOnce(ctx)
 	for errors.Is(err, errRolledBack) {
 		result, err = j.runOnce(ctx)
+	}
+	if result != nil {
+		result.SiteFiles = notes.Lines
 	}
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%w: %w", ErrInterrupted, err)

@@ -63,9 +63,6 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 		"file added":             {before: plain, after: plain + "nginx.files.key = 'a.key'", want: "nginx: renew", unwanted: "delete"},
 		"same file":              {before: plain, after: plain + "nginx.files.combined = 'nginx.pem'", want: "nginx: renew", unwanted: "delete"},
 		"file of a new service":  {before: plain, after: plain + "haproxy.names = 'c.test'\nhaproxy.files.combined = 'c.pem'", want: "c.pem", unwanted: "delete"},
-		"site's directory":       {before: plain, after: plain + "[host.b]\nnginx.names = 'c.test'\nnginx.files.directory = '/etc/tls'", want: "replace any ca.crt in /etc/tls", unwanted: "delete"},
-		"profile's directory":    {before: plain, after: plain + "shop = 'c.test'\n[profile.shop]\nservice.unit = 'shop.service'\nfiles.directory = '/etc/tls'", want: "shop: replace any ca.crt in /etc/tls", unwanted: "nginx:"},
-		"Omen's directory":       {before: plain, after: plain + "nginx.files.directory = '/etc/ssl/omen/web'", want: "nginx: renew", unwanted: "ca.crt"},
 		"other directory":        {before: plain, after: plain + "nginx.files.directory = '/etc/tls'", want: "configured for the new directory", unwanted: "nginx.pem"},
 
 		"lost name":             {before: plain, after: "nginx = ['a.test', 'c.test']", options: prune, want: "first [bao patch pki_int/roles/a.nginx allow_ip_sans=false allowed_domains=a.test ", unwanted: "bao delete"},

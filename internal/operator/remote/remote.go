@@ -35,6 +35,8 @@ type Client struct {
 	// OnWait receives the name of a slow service or reload command that a host is waiting for. It may be
 	// nil, and must be safe for concurrent use.
 	OnWait func(host, name string)
+	// OnSiteFile receives each note on a file of the site that a host has replaced or left, under the same rules.
+	OnSiteFile func(host, note string)
 
 	failedHost atomic.Pointer[string] // first host whose upgrade failed
 	runners    sync.Map               // maps host names to *hostRunner
@@ -140,6 +142,7 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 	if err != nil {
 		return nil, false, explainOldAgent(err)
 	}
+	c.relaySiteFiles(h, output)
 	var result struct {
 		Observed     map[string]observed.State `json:"observed"`
 		Kept         map[string]string         `json:"kept"`
@@ -184,6 +187,19 @@ func (c *Client) Join(ctx context.Context, h *fleet.Host, joinCommand []string) 
 	return served, result.Already, nil
 }
 
+// relaySiteFiles passes the notes in the output of a join or a renewal to OnSiteFile.
+func (c *Client) relaySiteFiles(h *fleet.Host, output []byte) {
+	var result struct {
+		SiteFiles []string `json:"site_files"`
+	}
+	if c.OnSiteFile == nil || json.Unmarshal(output, &result) != nil {
+		return
+	}
+	for _, note := range result.SiteFiles {
+		c.OnSiteFile(h.Name, termsafe.ShortLine(note, maxMessageBytes))
+	}
+}
+
 // keylimeArgRejectedPattern matches the error with which an older omen-agent rejects the Keylime
 // arguments of a join command.
 var keylimeArgRejectedPattern = regexp.MustCompile(`"(no-)?keylime(:[^"]*|-push-agent)" cannot be the name of a program`)
@@ -214,7 +230,8 @@ func (c *Client) Renew(ctx context.Context, h *fleet.Host, certificates ...strin
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
-	_, err := c.runRenew(ctx, h, flags...)
+	output, err := c.runRenew(ctx, h, append(flags, "--output=json")...)
+	c.relaySiteFiles(h, output)
 	return err
 }
 

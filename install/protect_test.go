@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/install/fileset"
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/sitefile"
+)
+
+const siteContent = "the site's content"
+
+// copies returns the contents of the kept copies, and checks that only root can read them.
+func (h *testHost) copies() (contents []string) {
+	h.t.Helper()
+	for _, file := range must.Get(sitefile.List(h.root, DefaultStateDir))(h.t) {
+		if mode := must.Get(os.Lstat(file))(h.t).Mode(); mode != 0o600 {
+			h.t.Errorf("%s has the mode %v", file, mode)
+		}
+		contents = append(contents, string(must.Get(os.ReadFile(file))(h.t)))
+	}
+	return contents
+}
+
+func (h *testHost) checkCopies(want ...string) {
+	h.t.Helper()
+	if got := h.copies(); !slices.Equal(got, want) {
+		h.t.Errorf("got the copies %q, want %q", got, want)
+	}
+}
+
+func (h *testHost) checkContent(name, want string) {
+	h.t.Helper()
+	if got := h.read(name); got != want {
+		h.t.Errorf("%s has %q, want %q", name, got, want)
+	}
+}
+
+// replace puts a new file in place of any entry, without following a symlink.
+func (h *testHost) replace(name, content string) {
+	h.t.Helper()
+	h.write(name+".tmp", content, 0o600)
+	must.OK(h.t, os.Rename(h.path(name+".tmp"), h.path(name)))
+}
+
+func (h *testHost) renewWithFailingHook(script string) {
+	h.t.Helper()
+	item := h.webItem()
+	item.Service = Service{Action: ActReload, Reload: []string{"/bin/sh", "-c", script + "; exit 1"}}
+	if err := h.renew(item); err == nil || !strings.Contains(err.Error(), "exit status 1") {
+		h.t.Fatalf("want a failed hook, got %v", err)
+	}
+}
+
+func (h *testHost) mustUninstall(items ...Item) {
+	h.t.Helper()
+	must.Get(h.installer.Uninstall(h.t.Context(), items))(h.t)
+}
+
+func TestForeignContentSurvives(t *testing.T) {
+	for _, name := range []string{"web.key", "web.crt", "ca.crt"} {
+		for _, hasOriginal := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", hasOriginal), func(t *testing.T) {
+				h := newTestHost(t)
+				file := webLiveDir + name
+				wantCopies := []string{siteContent}
+				if hasOriginal {
+					h.write(file, "before Omen", 0o600)
+					wantCopies = append(wantCopies, "before Omen")
+				}
+				must.OK(t, h.renew(h.webItem()))
+				must.OK(t, h.renew(h.webItem()))
+				h.checkCopies()
+
+				h.replace(file, siteContent)
+				h.renewWithFailingHook("true")
+				h.checkContent(file, siteContent)
+				must.OK(t, h.renew(h.webItem()))
+				h.checkCopies(siteContent)
+
+				h.replace(file, "later")
+				h.mustUninstall(h.webItem())
+				h.checkContent(file, "later")
+				h.checkCopies(wantCopies...)
+			})
+		}
+	}
+}
+
+func TestRollbackCopiesFileWrittenDuringChange(t *testing.T) {
+	h := newAdoptedHost(t)
+	h.renewWithFailingHook("cd " + h.path(webLiveDir) + " && mkdir once && printf during >ca.crt")
+	h.checkCopies("during")
+}
+
+func TestDroppedNameKeepsForeignFile(t *testing.T) {
+	h := newTestHost(t)
+	item := h.webItem()
+	item.Files.Combined = "both.pem"
+	must.OK(t, h.renew(item))
+	h.replace(webLiveDir+"both.pem", siteContent)
+	must.OK(t, h.renew(h.webItem()))
+	h.checkContent(webLiveDir+"both.pem", siteContent)
+}
+
+func TestNotesNameEachReplacedFile(t *testing.T) {
+	h := newTestHost(t)
+	for _, name := range []string{"web.key", "ca.crt"} { // before and after the first installation
+		h.replace(webLiveDir+name, siteContent)
+		ctx, notes := sitefile.Collect(t.Context())
+		must.Get(Deliver(ctx, []Order{{Installer: h.installer, Items: []Item{h.webItem()}}}, func(Stage) {}))(t)
+		if len(notes.Lines) != 1 || !strings.Contains(notes.Lines[0], name) {
+			t.Errorf("%s: %q", name, notes.Lines)
+		}
+	}
+}
+
+func TestCopiesAreBounded(t *testing.T) {
+	h := newAdoptedHost(t)
+	for _, content := range strings.Fields("a b c d e f g g a") {
+		h.replace(webKeyPath, content)
+		must.OK(t, h.renew(h.webItem()))
+	}
+	h.checkCopies("a", "d", "e", "f", "g")
+}
+
+func TestCopiesHaveNoUnsealedKey(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(h *testHost, key string)
+		want   []string
+	}{
+		"edited":          {func(h *testHost, key string) { h.replace(webKeyPath, key+siteContent) }, []string{siteContent}},
+		"detached":        {func(h *testHost, key string) { h.replace(webKeyPath, key); h.reboot() }, nil},
+		"lost generation": {func(h *testHost, _ string) { must.OK(t, os.RemoveAll(h.path(webStoreDir+"gen-000001"))) }, nil},
+		"symlink":         {func(h *testHost, _ string) { h.replaceWithSymlink(webLiveDir+"ca.crt", "web.key") }, []string{"symlink to web.key\n"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newTestHost(t)
+			item := withSealedKey(h.webItem())
+			must.OK(t, h.renew(item))
+			tc.change(h, string(item.Key))
+			must.OK(t, h.renew(withSealedKey(h.webItem())))
+			got := slices.DeleteFunc(h.copies(), func(text string) bool { return strings.HasPrefix(text, "-----BEGIN CERTIFICATE") })
+			if !slices.Equal(got, tc.want) {
+				t.Errorf("got the copies %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestUninstallLeavesMatchingKeyPair(t *testing.T) {
+	const certPath = webLiveDir + "web.crt"
+	for _, change := range []string{"new pair", "only a key", "certificate for the original key", "certificate for Omen's key"} {
+		t.Run(change, func(t *testing.T) {
+			h := newTestHost(t)
+			original, omens, sites := h.webItem(), h.webItem(), h.webItem()
+			h.write(webKeyPath, string(original.Key), 0o600)
+			h.write(certPath, string(original.Chain), 0o644)
+			must.OK(t, h.renew(omens))
+			want := original
+			switch change {
+			case "new pair":
+				want = sites
+				h.replace(webKeyPath, string(sites.Key))
+				h.replace(certPath, string(sites.Chain))
+			case "only a key":
+				h.replace(webKeyPath, string(sites.Key))
+				defer h.checkCopies(string(sites.Key))
+			case "certificate for Omen's key":
+				want = omens
+				fallthrough
+			default:
+				want.Chain = append(slices.Clone(want.Chain), "# edited\n"...)
+				h.replace(certPath, string(want.Chain))
+			}
+			h.mustUninstall(omens)
+			h.checkContent(webKeyPath, string(want.Key))
+			h.checkContent(certPath, string(want.Chain))
+		})
+	}
+}
+
+func TestSiteOwnsOtherFilesInKeylimeDir(t *testing.T) {
+	const live, restored = "etc/ssl/omen/keylime/", "etc/keylime/certs/"
+	for _, isFromEarlierVersion := range []bool{false, true} {
+		t.Run(fmt.Sprint("earlier version: ", isFromEarlierVersion), func(t *testing.T) {
+			h := newTestHost(t)
+			h.writeManualSetup()
+			untouched := h.read(restored + "verifier.crt")
+			must.OK(t, h.renew(h.tenantItem()))
+			if isFromEarlierVersion {
+				h.copyOriginalsIntoCurrentGeneration()
+			}
+			h.replace(live+"verifier.key", siteContent)
+			h.remove(live + "registrar.key")
+			h.write(live+"added.pem", "added", 0o640)
+			h.write(live+"archive/old.pem", "archived", 0o600)
+			if damage := must.Get(h.installer.State(nil))(t).Damage; len(damage) > 0 {
+				t.Errorf("got the damage %v", damage)
+			}
+			check := func(dir string) {
+				t.Helper()
+				for name, want := range map[string]string{"verifier.crt": untouched, "verifier.key": siteContent, "added.pem": "added", "archive/old.pem": "archived"} {
+					h.checkContent(dir+name, want)
+				}
+				h.checkExists(dir+"registrar.key", false)
+				h.checkCopies()
+			}
+			must.OK(t, h.renew(h.tenantItem()))
+			check(live)
+			h.checkExists("var/lib/omen-agent/keylime/current/verifier.crt", false)
+			must.OK(t, h.installPrevious(h.carriedOverItem("tenant", keylime.Tenant)))
+			check(live)
+			h.mustUninstall(h.tenantItem())
+			check(restored)
+			h.checkExists(restored+"tenant.key", false)
+			h.checkExists(live, false)
+		})
+	}
+}
+
+func (h *testHost) copyOriginalsIntoCurrentGeneration() {
+	h.t.Helper()
+	hs := h.openState()
+	files := hs.current.files
+	for _, file := range must.Get(hs.store.Read(0))(h.t) {
+		if _, isReplaced := fileset.Find(files, file.Name); !isReplaced {
+			files = append(files, file)
+		}
+	}
+	dropIns := must.Get(storedDropIns(hs, hs.current))(h.t)
+	must.OK(h.t, hs.store.Remove(hs.current.number))
+	must.OK(h.t, hs.store.Write(hs.current.number, files, dropIns...))
+}
+
+func TestUninstallKeepsFileAddedToOmensKeylimeDir(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.tenantItem()))
+	h.write("etc/ssl/omen/keylime/added.pem", siteContent, 0o600)
+	h.mustUninstall(h.tenantItem())
+	h.checkContent("etc/keylime/certs/added.pem", siteContent)
+}
