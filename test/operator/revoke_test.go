@@ -114,10 +114,11 @@ func TestRevokeAfterNameMovedAway(t *testing.T) {
 	held := f.install(lost, "lost.test", "www.test")
 	f.setNames("lost", "lost.test")
 	inUse := f.install(next, "next.test", "www.test")
-	f.quarantine("lost", wantedLists{code: 10, shared: []string{held, inUse}})
+	f.quarantine("lost", wantedLists{code: 10, shared: []string{held}})
 
 	got := runOmenLine(t, "remove lost --revoke -y")
-	got.expect(10, "is reported only by lost.*"+held, "is reported by next.*"+inUse)
+	got.expect(10, "is reported only by lost.*"+held)
+	got.expectAbsent(inUse)
 	f.wantSame("hosts", f.List(fleettest.AuthPath+"/host"), []string{"next"})
 	f.wantCRL(fleettest.PKIPath)
 	got.after("only by lost").revokeNamedCertificate()
@@ -246,6 +247,7 @@ func TestRemoveWithRestrictedToken(t *testing.T) {
 	f := newRevokeFleet(t)
 	storePolicies(t, f.Fleet)
 	held := f.install(f.Enrol("web", "nginx"), "web.test")
+	f.WriteSiteRole(fleettest.PKIPath, "web.nginx", "web.test")
 	f.Write("sys/policies/acl/omen-host-web", map[string]any{"policy": `path "ssh/sign/web" { capabilities = ["update"] }`})
 	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator", "restricted"))
 	removeWithout := func(path string) *result {

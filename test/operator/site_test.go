@@ -65,7 +65,7 @@ func TestRemoveKeepsRoleNamedAfterDNSName(t *testing.T) {
 	}
 	f.Write("sys/policies/acl/omen-host-web", map[string]any{"policy": `path "pki_int/sign/web.granted.test" { capabilities = ["update"] }`})
 	removed := runOmenLogged(t, "remove web -y")
-	if roles := f.List("pki_int/roles"); !slices.Equal(roles, []string{"web.example.test"}) {
+	if roles := f.List("pki_int/roles"); !slices.Equal(roles, []string{"web.example.test", "web.granted.test"}) {
 		t.Errorf("the remaining roles are %q", roles)
 	}
 	removed.expect(0, "web.example.test stays")

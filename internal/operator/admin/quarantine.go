@@ -93,7 +93,7 @@ func Remove(bao *openbao.Client, names ...string) *plan.Plan {
 // its identity.
 func removeHost(p *plan.Plan, h openbao.Host, roles []*pkirole.Role, bans func() []*openbao.Ban) {
 	for _, r := range roles {
-		if p.Bao.IsOtherClientsRole(r) {
+		if !r.IsFromOmen() {
 			p.Notef("%s stays, because omen did not create it", r.Path())
 			continue
 		}

@@ -86,7 +86,7 @@ func TestRemoveNamesMountOfEachRole(t *testing.T) {
 	s.Set(webPath, openbao.Host{State: openbao.StateActive})
 	for _, mount := range s.Client.PKIMounts {
 		s.Set(mount+"/roles", baostub.Listing{"web.nginx": nil})
-		s.Set(mount+"/roles/web.nginx", openbao.Fields{"server_flag": true})
+		s.Set(mount+"/roles/web.nginx", openbao.Fields{"not_before_bound": "forbid", "not_after_bound": "forbid"})
 	}
 	steps, err := json.Marshal(Remove(s.Client, "web").Steps)
 	must.OK(t, err)
@@ -102,7 +102,7 @@ func TestRemoveDeletesOnlyWhatBelongsToHost(t *testing.T) {
 			"auth/tpm/tombstone": baostub.Listing{"tpm": nil}, "auth/tpm/tombstone/tpm": openbao.Ban{Host: host, Reason: reason},
 		}
 	}
-	role := openbao.Fields{"server_flag": true}
+	role := openbao.Fields{"not_before_bound": "forbid", "not_after_bound": "forbid"}
 	adminCases{
 		"no policy": {nil, "DELETE " + webPath, "sys/policies"},
 		"role of another host": {

@@ -107,7 +107,10 @@ func (r *Revocation) classify(certificates []snapshot.FoundCertificate, names []
 		switch {
 		case matchesRole && len(others) == 0:
 			toRevoke = append(toRevoke, found.IssuedCertificate)
-		case matchesRole, found.SharesName, len(listed.SelectedReporters) > 0:
+		case matchesRole, len(listed.SelectedReporters) > 0:
+			r.Shared = append(r.Shared, listed)
+		case found.IsExplained && len(found.Reporters) > 0: // another host has it, from its own role
+		case found.SharesName:
 			r.Shared = append(r.Shared, listed)
 		case !found.IsExplained:
 			r.Unexplained = append(r.Unexplained, listed)

@@ -53,6 +53,7 @@ type auditor struct {
 	bao           *openbao.Client
 	isShared      func(name string) bool
 	hosts         []openbao.Host
+	isHostRole    map[*pkirole.Role]bool
 	isHost        map[string]bool
 	entities      [][]*openbao.Entity // entities[i] holds the identity entities of hosts[i]
 	roles         []*pkirole.Role     // roles of all PKI mounts
@@ -99,6 +100,11 @@ func (a *auditor) read() {
 	}
 	a.entities = openbao.ParallelMap(a.hosts, a.bao.Entities)
 	a.roles = a.bao.Roles(a.bao.PKIMounts, func(string) bool { return true })
+	hostRoles, _ := a.bao.SplitRoles(lists.Filter(a.roles, func(r *pkirole.Role) bool { return a.isHost[r.Host()] }))
+	a.isHostRole = map[*pkirole.Role]bool{}
+	for _, r := range hostRoles {
+		a.isHostRole[r] = true
+	}
 	names := lists.Subtract(a.bao.ListKeys("sys/policies/acl"), "root")
 	for i, rules := range openbao.ParallelMap(names, a.bao.Policy) {
 		a.policies[names[i]] = rules
@@ -125,7 +131,7 @@ func (a *auditor) addFinding(kind Kind, hint, format string, args ...any) {
 func (a *auditor) checkDuplicateNames() {
 	owners := map[fleet.Claim]string{}
 	for _, r := range a.roles {
-		if !a.isHost[r.Host()] {
+		if !a.isHostRole[r] {
 			continue
 		}
 		for _, c := range fleet.Claims(r.Usages(), r.Names()) {
@@ -140,7 +146,7 @@ func (a *auditor) checkDuplicateNames() {
 
 // checkWildcards finds hosts' wildcards that cover OpenBao's address, a Keylime server or another host's name.
 func (a *auditor) checkWildcards() {
-	roles := lists.Filter(a.roles, func(r *pkirole.Role) bool { return a.isHost[r.Host()] })
+	roles := lists.Filter(a.roles, func(r *pkirole.Role) bool { return a.isHostRole[r] })
 	if !slices.ContainsFunc(roles, func(r *pkirole.Role) bool { return len(r.Wildcards()) > 0 }) {
 		return
 	}
@@ -198,7 +204,7 @@ func (a *auditor) checkACME() {
 // checkBroadRoles finds hosts' PKI roles that allow more names than they list explicitly.
 func (a *auditor) checkBroadRoles() {
 	for _, r := range a.roles {
-		if grants := r.BroadGrants(); len(grants) > 0 && a.isHost[r.Host()] {
+		if grants := r.BroadGrants(); len(grants) > 0 && a.isHostRole[r] {
 			a.addFinding(KindBroadRole, `list the exact names in fleet.toml, then run "omen apply". If the role belongs to no profile in that file, it must allow only the names that its clients need`,
 				"%s signs %s", r.Path(), strings.Join(grants, ", and "))
 		}

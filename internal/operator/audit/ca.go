@@ -49,7 +49,7 @@ func (a *auditor) checkRootControl() {
 func (a *auditor) checkSignerPathLimits(cas []*openbao.CA) {
 	var mounts []string
 	for _, role := range a.roles {
-		if a.isHost[role.Host()] {
+		if a.isHostRole[role] {
 			mounts = lists.Union(mounts, role.Mount)
 		}
 	}

@@ -76,7 +76,7 @@ func (a *auditor) addRoutesToAllHosts(paths ...[]string) {
 // role and allows only its listed names, the result is just that host, because checkDuplicateNames
 // and checkWildcards report any overlap.
 func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
-	if a.isHost[r.Host()] {
+	if a.isHostRole[r] {
 		hosts = []string{r.Host()}
 		if len(r.BroadGrants()) == 0 {
 			return hosts
@@ -87,7 +87,7 @@ func (a *auditor) hostsSignableBy(r *pkirole.Role) (hosts []string) {
 		return !a.isShared(name) && (r.AllowsName(name) || covering != "" && r.AllowsName(covering))
 	}
 	for _, other := range a.roles {
-		if a.isHost[other.Host()] && slices.ContainsFunc(other.Names(), canImpersonate) {
+		if a.isHostRole[other] && slices.ContainsFunc(other.Names(), canImpersonate) {
 			hosts = append(hosts, other.Host())
 		}
 	}

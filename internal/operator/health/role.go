@@ -62,6 +62,14 @@ func (c *checker) isListed(h *host, cert *snapshot.Certificate) bool {
 	return entry != nil && slices.ContainsFunc(entry.Certificates(), func(listed fleet.Certificate) bool { return listed.Name == cert.Name })
 }
 
+// repairRoleHint has a command only for omen's own role. Other clients may need the settings of any other role.
+func repairRoleHint(role *pkirole.Role, fixes openbao.Fields) string {
+	if role.IsFromOmen() {
+		return "To repair the role: " + openbao.Patch(role.Path(), fixes).String()
+	}
+	return `For the settings that omen-agent needs, see "The host's PKI roles" in the manual.`
+}
+
 func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	role := cert.PKIRole
 	if !slices.ContainsFunc(role.Domains, func(name string) bool { return !fleet.IsLoopback(name) }) {
@@ -72,7 +80,7 @@ func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {
 	}
 	if fixes := blockingFields(role, c.Time); len(fixes) > 0 {
 		c.add(Problem, StepSign, h.Name, "The PKI role %s has settings that stop renewals: %s.", role.Path(), strings.Join(slices.Sorted(maps.Keys(fixes)), ", ")).
-			withHint("To repair the role: " + openbao.Patch(role.Path(), fixes).String()).withCommand(runline.Read(role.Path()))
+			withHint(repairRoleHint(role, fixes)).withCommand(runline.Read(role.Path()))
 	}
 	if ref, _ := role.Fields["issuer_ref"].(string); ref != "default" && ref != "" {
 		c.add(NotChecked, StepSign, h.Name, "The PKI role %s does not use the default issuer, which is the only issuer that omen checks.", role.Path()).

@@ -32,7 +32,8 @@ func FromOpenBao(bao *openbao.Client, defaults Defaults) *Inventory {
 	rolesByHost := bao.RolesOf(hosts)
 	policies := openbao.ParallelMap(hosts, func(h openbao.Host) openbao.Rules { return bao.Policy(attest.HostPolicy(h.Name)) })
 	for i, record := range hosts {
-		h := inv.importHost(record, addGrantedRoles(bao, policies[i], rolesByHost[record.Name]), policies[i], defaults)
+		roles, _ := bao.SplitRoles(rolesByHost[record.Name])
+		h := inv.importHost(record, addGrantedRoles(bao, policies[i], roles), policies[i], defaults)
 		h.Secrets = planner.SecretsInPolicy(policies[i], h.Name)
 		h.Quarantine = h.Names["tenant"] != nil && policies[i].AllowsWrite(quarantine.Path(bao.AuthPath))
 		if r := record.LastReport(); r != nil && len(r.SystemRoots) > 0 {

@@ -29,6 +29,7 @@ func TestImportListsOnlyExistingGrants(t *testing.T) {
 		"granted role":                {role: "shared", policy: `path "pki/sign/shared" { capabilities = ["update"] }`, line: "site.test", want: true},
 		"denied role":                 {role: "shared", policy: `path "pki/sign/shared" { capabilities = ["deny"] }`, line: "site.test"},
 		"role in another engine":      {role: "shared", policy: `path "ssh/sign/shared" { capabilities = ["update"] }`, line: "site.test"},
+		"role of the site":            {role: "web.postgresql", override: openbao.Fields{"not_after_bound": "permit"}, policy: `path "pki/sign/web.nginx" { capabilities = ["update"] }`, line: "site.test"},
 		"role of the operator":        {role: "web.backup", line: "backup ="},
 		"tenant may quarantine":       {role: "web.tenant", policy: quarantines, line: "auto_quarantine", want: true},
 		"tenant may not quarantine":   {role: "web.tenant", line: "auto_quarantine"},
@@ -36,7 +37,7 @@ func TestImportListsOnlyExistingGrants(t *testing.T) {
 		"no pinned boot":              {role: "web.nginx", line: "boot ="},
 	} {
 		t.Run(name, func(t *testing.T) {
-			role := openbao.Fields{"server_flag": true, "allow_bare_domains": true, "allowed_domains": []string{"site.test"}}
+			role := openbao.Fields{"server_flag": true, "allow_bare_domains": true, "allowed_domains": []string{"site.test"}, "not_before_bound": "forbid", "not_after_bound": "forbid"}
 			maps.Copy(role, tc.override)
 			responses := map[string]openbao.Fields{
 				"/v1/auth/tpm/hosts/detailed":        {"keys": []string{"web"}, "key_info": openbao.Fields{"web": openbao.Host{}}},

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/pemutil"
 )
@@ -63,19 +62,6 @@ func (c *Client) RolesOf(hosts []Host) map[string][]*pkirole.Role {
 		roles[r.Host()] = append(roles[r.Host()], r)
 	}
 	return roles
-}
-
-// IsOtherClientsRole reports whether a role only happens to start with a host's name. That is the case
-// if it is named like web3.example.test, and the host's policy does not grant it. If the token may not read
-// the policy, such a role is not the host's either, so that nothing of another client is deleted or revoked.
-func (c *Client) IsOtherClientsRole(r *pkirole.Role) bool {
-	if !strings.Contains(r.Program(), ".") {
-		return false
-	}
-	var text string
-	c.IfAllowed(func(c *Client) { text = c.PolicyText(attest.HostPolicy(r.Host())) })
-	rules, _ := ParseRules(text) // a policy that omen cannot parse proves no grant
-	return !rules.AllowsWrite(r.Mount + "/sign/" + r.Name)
 }
 
 // Chain reads the certificate of an issuer followed by its chain, which requires no permission. It

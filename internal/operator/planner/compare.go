@@ -163,7 +163,7 @@ func (c *comparison) checkConflicts() {
 		host := roleOwner(path)
 		if _, managed := c.managedCertificate(path); managed && (c.fleet.Find(host) != nil || c.findByPreviousName(host) != nil) {
 			c.managedRoles[host] = append(c.managedRoles[host], path)
-		} else if _, enrolled := c.observed.Hosts[host]; enrolled {
+		} else if _, enrolled := c.observed.Hosts[host]; enrolled && !c.observed.IsSiteRole[path] {
 			c.checkRoleConflict(host, path, role)
 			fixedRoles[path] = role
 		}
@@ -192,7 +192,7 @@ func (c *comparison) managedCertificate(path string) (program.Certificate, bool)
 	if !ok || c.observed.mountFor(cert)+"/roles/"+role != path {
 		return cert, false
 	}
-	return cert, c.listsCertificate(host, name) || c.isManagedRole(path, cert)
+	return cert, c.listsCertificate(host, name) || c.managesGrant(path, cert)
 }
 
 // listsCertificate reports whether the file assigns the named certificate to host.
@@ -201,12 +201,17 @@ func (c *comparison) listsCertificate(host, name string) bool {
 	return h != nil && slices.ContainsFunc(h.Certificates(), func(cert fleet.Certificate) bool { return cert.Name == name })
 }
 
-// isManagedRole reports whether omen created the PKI role at path. The name alone does not show
-// that, because operators may create roles such as web3.backup. A role is managed if the host's
-// policy has the rules that omen writes for it. Role names that omen v0.2 managed also count.
-func (c *comparison) isManagedRole(path string, cert program.Certificate) bool {
+// managesGrant reports whether omen decides if the host may use an unlisted PKI role. That is so if the
+// host's policy has the rules that omen writes for the role. For the profiles of omen v0.2, any rule counts,
+// and so does a role that omen has left behind.
+func (c *comparison) managesGrant(path string, cert program.Certificate) bool {
 	policy, _ := openbao.ParseRules(c.observed.Policies[roleOwner(path)]) // an invalid policy has no managed rules
-	return cert.Keylime || program.SupportedByV02(cert.Name) || GrantsRole(policy, path)
+	if !cert.Keylime && !program.SupportedByV02(cert.Name) {
+		return GrantsRole(policy, path)
+	}
+	role := c.observed.Roles[path]
+	isGrant := func(r openbao.Rule) bool { return r.Path != path && rolePathOf(r) == path && r.AllowsWrite() }
+	return role == nil || role.IsFromOmen() || slices.ContainsFunc(policy, isGrant)
 }
 
 // warnAboutOldAgents warns if a host has to join with a program that omen-agent v0.2 does not

@@ -36,6 +36,13 @@ func (o *Observed) setRole(path string, fields map[string]any) {
 	o.Roles[path], _ = pkirole.ParseRole(mount, name, fields)
 }
 
+// setOmenRole is like setRole, for a role that omen has written.
+func (o *Observed) setOmenRole(path string, fields map[string]any) {
+	fields["not_before_bound"] = "forbid"
+	fields["not_after_bound"] = "forbid"
+	o.setRole(path, fields)
+}
+
 // applyChange simulates how OpenBao applies a change. It models only the fields that Compare reads.
 func (o *Observed) applyChange(c openbao.Change) {
 	encoded, _ := json.Marshal(c.Data)
@@ -284,7 +291,8 @@ func TestCompareScenarios(t *testing.T) {
 				observed.Policies["web3"] += "path \"*\" { capabilities = [\"sudo\"] }\n"
 				delete(observed.Hosts, "web3")
 			}, want: []string{
-				"+ web3  enrol with TPM sha256-bbbbbbbb…; nginx: add new.test; nginx: remove web3.example.test, www.example.test, 10.0.0.3",
+				"+ web3  enrol with TPM sha256-bbbbbbbb…; nginx: add new.test; nginx: remove web3.example.test, www.example.test, 10.0.0.3" +
+					`; drop from the existing policy omen-host-web3: path "*" { capabilities = ["sudo"] }`,
 			}},
 		},
 	} {

@@ -65,7 +65,10 @@ func (dc *driftCollector) isUnmanaged(name string) bool {
 		return true
 	}
 	path := dc.observed.rolePath(fleet.Certificate{Certificate: cert, Host: dc.host.Name})
-	return dc.observed.Roles[path] != nil && !slices.Contains(dc.managedRoles[dc.host.Name], path)
+	if dc.observed.Roles[path] == nil || dc.observed.IsSiteRole[path] {
+		return false
+	}
+	return !slices.Contains(dc.managedRoles[dc.host.Name], path)
 }
 
 // compareContent schedules a renewal if a certificate has different names or a different lifetime than it

@@ -14,7 +14,7 @@ import (
 
 // narrowPolicy returns the host's present policy without the managed rules that its new policy lacks. A rule
 // that was widened by hand gets omen's text back. The result has no markers.
-func (p *hostPlanner) narrowPolicy(policy renderedPolicy, grants grantPlan) string {
+func (p *hostPlanner) narrowPolicy(policy renderedPolicy, roles *rolePlan, grants grantPlan) string {
 	present := p.basePolicy()
 	if present == policy.complete {
 		return present
@@ -27,6 +27,7 @@ func (p *hostPlanner) narrowPolicy(policy renderedPolicy, grants grantPlan) stri
 		switch {
 		case slices.Contains(r.Capabilities, "deny"):
 			continue
+		case slices.Contains(roles.withdrawn, p.observed.Roles[rolePathOf(r)]): // the role stays, so the rule must go
 		case p.isRoleRule(r): // the role decides what it signs, and these rules mark it as managed
 			allowed = pkiRoleRules(rolePathOf(r))
 		case p.isReportRule(r):
@@ -65,7 +66,7 @@ func hasSameRules(a, b string) bool {
 }
 
 // planPolicyWithdrawal adds the step that stores the narrowed policy.
-func (p *hostPlanner) planPolicyWithdrawal(narrowed string, grants grantPlan) *Step {
+func (p *hostPlanner) planPolicyWithdrawal(narrowed string, roles *rolePlan, grants grantPlan) *Step {
 	step := p.addStep(Withdraw, "restrict the host's policy")
 	if narrowed == p.basePolicy() {
 		return step
@@ -75,6 +76,12 @@ func (p *hostPlanner) planPolicyWithdrawal(narrowed string, grants grantPlan) *S
 	for _, e := range grants.lost() {
 		step.announce(aboutAccess, "remove the permission to %s", describeGrant(e))
 		step.Effects = append(step.Effects, describeLoss(remaining, p.grantRules(p.name, e), describeGrant(e)))
+	}
+	for _, role := range roles.withdrawn {
+		step.Phase = min(step.Phase, p.withdrawalPhase(role))
+		step.announceNames(aboutRemovedNames, role.Program(), role.Names())
+		step.announce(aboutAccess, "remove the permission to use %s. The role stays, because omen did not write it", role.Path())
+		step.Effects = append(step.Effects, describeLoss(remaining, pkiRoleRules(role.Path()), "use "+role.Path()))
 	}
 	if p.mayPoll(p.host) && p.controllerRule(p.host) == "" {
 		const permission = "report on Keylime or suspend quarantines"

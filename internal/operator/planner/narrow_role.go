@@ -3,6 +3,7 @@
 package planner
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -52,6 +53,7 @@ func (p *hostPlanner) narrowRole(role *pkirole.Role, wanted fleet.Certificate) (
 	}
 	after := patched(role, patch)
 	step.Requests = []openbao.Change{openbao.Patch(role.Path(), patch)}
+	announceOverwrite(step, role, patch)
 	step.Effects = describeLostNames(role, slices.DeleteFunc(lists.Subtract(role.Names(), after.Names()...), after.AllowsName))
 	if patch["max_ttl"] != nil {
 		step.Effects = append(step.Effects, fmt.Sprintf("the PKI role %s signs for at most %s", role.Path(), fleet.FormatLifetime(wanted.TTL)))
@@ -62,6 +64,21 @@ func (p *hostPlanner) narrowRole(role *pkirole.Role, wanted fleet.Certificate) (
 		}
 	}
 	return step, after
+}
+
+// announceOverwrite puts the values that a role of the site loses into the plan, which is their only copy.
+func announceOverwrite(step *Step, role *pkirole.Role, patch openbao.Fields) {
+	if role.IsFromOmen() {
+		return
+	}
+	var lost []string
+	for _, field := range slices.Sorted(maps.Keys(changedFields(role, patch))) {
+		value, _ := json.Marshal(role.Fields[field]) // it was decoded from JSON
+		lost = append(lost, field+"="+string(value))
+	}
+	if len(lost) > 0 {
+		step.announce(aboutRecords, "overwrite these values of %s, which omen did not write: %s", role.Path(), strings.Join(lost, " "))
+	}
 }
 
 // narrowingPatch returns every change from role to wanted, except for the gains. A field that omen starts to

@@ -127,7 +127,7 @@ func TestUnlistedRoleIsNarrowedOnlyIfANameMoves(t *testing.T) {
 		"no name moves": {want: "can still request b.test, c.test", unwanted: "bao patch"},
 		"a name moves":  {lines: "[host.b]\nnginx = 'b.test'", want: "a.apache no longer signs b.test", unwanted: "signs b.test, c.test"},
 	}.runEarly(t, func(in *planInput) {
-		in.setRole("pki_int/roles/a.apache", openbao.Fields{"server_flag": true, "allow_any_name": true, "allowed_domains": []any{"b.test", "c.test"}})
+		in.setOmenRole("pki_int/roles/a.apache", openbao.Fields{"server_flag": true, "allow_any_name": true, "allowed_domains": []any{"b.test", "c.test"}})
 	})
 }
 

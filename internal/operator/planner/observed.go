@@ -22,12 +22,13 @@ import (
 // Observed is the state of a fleet in OpenBao at one revision.
 type Observed struct {
 	openbao.Fleet
-	Time      time.Time // when the state was read
-	Hosts     map[string]openbao.Host
-	LastBoots map[string]*openbao.BootVerdict // of each host whose boot policy depends on it
-	Roles     map[string]*pkirole.Role        // PKI roles of hosts, keyed by path
-	Policies  map[string]string               // policy text, keyed by host name
-	CAChains  map[string][]*x509.Certificate  // issuing CA and its chain, keyed by PKI mount
+	Time       time.Time // when the state was read
+	Hosts      map[string]openbao.Host
+	LastBoots  map[string]*openbao.BootVerdict // of each host whose boot policy depends on it
+	IsSiteRole map[string]bool                 // marks the entries of Roles that their host cannot use
+	Roles      map[string]*pkirole.Role        // PKI roles of hosts, keyed by path
+	Policies   map[string]string               // policy text, keyed by host name
+	CAChains   map[string][]*x509.Certificate  // issuing CA and its chain, keyed by PKI mount
 	// InstalledCerts holds the certificates that hosts report and that OpenBao still stores, keyed
 	// by serial number.
 	InstalledCerts map[string]*x509.Certificate

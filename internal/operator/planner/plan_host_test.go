@@ -196,7 +196,7 @@ func TestRenameDeletesOnlyRenamedHost(t *testing.T) {
 		"interrupted":             {change: withAll(enrolNewName, withoutRecord), want: "bao delete pki_int/roles/a.nginx", unwanted: "/rename"},
 		"no policy":               {change: func(in *planInput) { clear(in.Policies) }, want: "/rename", unwanted: "delete sys"},
 		"leftover role of the new name": {change: func(in *planInput) {
-			in.setRole("pki_int/roles/b.apache", openbao.Fields{"server_flag": true, "allowed_domains": []any{"old.test"}})
+			in.setOmenRole("pki_int/roles/b.apache", openbao.Fields{"server_flag": true, "allowed_domains": []any{"old.test"}})
 		}, want: "bao delete pki_int/roles/b.apache"},
 		"secret may be lost": {lines: `secrets = ["key"]`, want: "cannot tell whether"},
 		"secret was copied": {lines: `secrets = ["key"]`, change: func(in *planInput) {

@@ -25,6 +25,7 @@ type rolePlan struct {
 
 	keptPaths     []string          // roles that the policy grants
 	replacedPaths []string          // roles of renamed profiles, which the policy grants until the phase Retire
+	withdrawn     []*pkirole.Role   // roles of the site, of which the host only loses the grant
 	successors    map[string]string // maps the certificate of a renamed profile to its new name
 	newSuccessors []string          // see [HostDiff.Successors]
 }
@@ -60,6 +61,9 @@ func (p *hostPlanner) planRoles() *rolePlan {
 	}
 	roles.added = p.steps.names(aboutAddedNames)
 	roles.removed = p.steps.names(aboutRemovedNames)
+	for _, role := range roles.withdrawn {
+		roles.removed = append(roles.removed, CertificateNames{role.Program(), role.Names()})
+	}
 	return roles
 }
 
@@ -77,6 +81,9 @@ func (p *hostPlanner) planNewRole(roles *rolePlan, cert fleet.Certificate) {
 func (p *hostPlanner) planListedRole(roles *rolePlan, cert fleet.Certificate, role *pkirole.Role) {
 	grant := p.addStep(Grant, "update the PKI role for "+cert.Name)
 	unmoved := p.unmovedNames(role)
+	if p.observed.IsSiteRole[role.Path()] {
+		unmoved = nil // the host has never had these names
+	}
 	p.warnAboutMovedNames(p.host, cert, unmoved)
 	cert.Names = append(cert.Names, p.retainedNames(cert.Name, lists.Subtract(unmoved, cert.Names...))...)
 	cert.Names = p.planCommonName(grant, roles, cert, role.Names())
@@ -99,6 +106,7 @@ func (p *hostPlanner) planListedRole(roles *rolePlan, cert fleet.Certificate, ro
 	case len(patch) > 0:
 		grant.Requests = []openbao.Change{openbao.Patch(role.Path(), patch)}
 		announceFields(grant, cert)
+		announceOverwrite(grant, role, patch)
 	}
 }
 
@@ -120,6 +128,11 @@ func announceFields(step *Step, cert fleet.Certificate) {
 func (p *hostPlanner) planUnlistedRole(roles *rolePlan, role *pkirole.Role) {
 	cert, _ := p.managedCertificate(role.Path())
 	unmoved := p.unmovedNames(role)
+	staysAsItIs := p.keepsUnlistedNames() && len(unmoved) > 0 && !p.losesNameToAnotherHost(role)
+	if !staysAsItIs && !role.IsFromOmen() {
+		roles.withdrawn = append(roles.withdrawn, role)
+		return
+	}
 	retained := p.retainedNames(cert.Name, unmoved)
 	successor, isRenamed := p.successorOf(cert, unmoved)
 	if p.previousName != "" {

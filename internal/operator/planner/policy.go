@@ -29,13 +29,14 @@ func (p *hostPlanner) planPolicy(v visit, roles *rolePlan, grants grantPlan) {
 		return
 	}
 	retirement := p.addStep(Retire, "remove the old PKI roles from the host's policy")
-	narrowed := p.narrowPolicy(policy, grants)
+	narrowed := p.narrowPolicy(policy, roles, grants)
 	grant := p.planPolicyWrite(v, roles, policy, narrowed)
 	p.notePollingGap(v, grant)
+	p.announceDroppedRules(grant, policy.complete)
 	for _, e := range grants.gained() {
 		grant.announce(aboutAccess, "grant permission to %s", describeGrant(e))
 	}
-	withdrawal := p.planPolicyWithdrawal(narrowed, grants)
+	withdrawal := p.planPolicyWithdrawal(narrowed, roles, grants)
 	p.describeEarlierMounts(v, withdrawal, retirement)
 	p.warnAboutOtherRules(p.withoutEarlierMounts(policy.complete), policy.managed)
 	if p.correctsPolicy(policy, roles, grants) {
@@ -183,6 +184,29 @@ func (p *hostPlanner) warnAboutOtherRules(policy, managed string) {
 	}
 	if len(paths) > 0 {
 		p.warnAboutAccess("has rules in its policy that are not from the file, and that stay unchanged: %s", strings.Join(paths, ", "))
+	}
+}
+
+// announceDroppedRules prints what is lost of a policy that already has the name of a new or renamed host.
+func (p *hostPlanner) announceDroppedRules(step *Step, policy string) {
+	stored := p.observed.Policies[p.host.Name]
+	if stored == "" || !p.isNew && p.previousName == "" {
+		return
+	}
+	kept, _ := openbao.ParseRules(policy) // renderPolicy has parsed it
+	rules, err := openbao.ParseRules(stored)
+	var dropped []string
+	if err != nil || strings.HasPrefix(strings.TrimSpace(stored), "{") { // such rules have no positions
+		rules = nil
+		dropped = []string{stored}
+	}
+	for _, r := range rules {
+		if !slices.ContainsFunc(kept, r.Equal) {
+			dropped = append(dropped, stored[r.Start:r.End])
+		}
+	}
+	for _, text := range dropped {
+		step.announce(aboutRecords, "drop from the existing policy %s: %s", attest.HostPolicy(p.host.Name), strings.Join(strings.Fields(text), " "))
 	}
 }
 

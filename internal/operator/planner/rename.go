@@ -58,6 +58,12 @@ func (p *hostPlanner) planPreviousRoles(roles *rolePlan) {
 	for _, path := range slices.Sorted(slices.Values(p.managedRoles[p.host.PreviousName])) {
 		role := p.observed.Roles[path]
 		wanted, isListed := p.listedCertificate(role)
+		if !role.IsFromOmen() {
+			if !isListed || p.losesNameToAnotherHost(role) {
+				roles.withdrawn = append(roles.withdrawn, role)
+			}
+			continue
+		}
 		if isListed || p.previousName == "" {
 			p.narrowRole(role, wanted)
 			continue
@@ -93,7 +99,9 @@ func (p *hostPlanner) planRename() {
 	}
 	deletion := p.addStep(Grant, "delete the leftover PKI roles and policy of "+from)
 	for _, path := range slices.Sorted(slices.Values(p.managedRoles[from])) {
-		deletion.Requests = append(deletion.Requests, openbao.Delete(path))
+		if p.observed.Roles[path].IsFromOmen() {
+			deletion.Requests = append(deletion.Requests, openbao.Delete(path))
+		}
 	}
 	if p.observed.Policies[from] != "" {
 		deletion.Requests = append(deletion.Requests, policyChange(from, ""))
@@ -109,8 +117,9 @@ func (p *hostPlanner) planRename() {
 // unmanagedRoles returns the sorted paths of the PKI roles that are named after host but were
 // created by an operator.
 func (c *comparison) unmanagedRoles(host string) (paths []string) {
-	for path := range c.observed.Roles {
-		if roleOwner(path) == host && !slices.Contains(c.managedRoles[host], path) {
+	for path, role := range c.observed.Roles {
+		isDeleted := role.IsFromOmen() && slices.Contains(c.managedRoles[host], path)
+		if roleOwner(path) == host && !isDeleted {
 			paths = append(paths, path)
 		}
 	}

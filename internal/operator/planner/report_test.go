@@ -36,7 +36,7 @@ func TestNoReportStopsWithdrawalOrRequirement(t *testing.T) {
 				r.Document = document
 				in.Hosts["a"].Report.Report = *r
 				for _, mount := range []string{"pki_int", "old_int"} {
-					in.setRole(mount+"/roles/a.shop", openbao.Fields{"server_flag": true, "allow_bare_domains": true, "allowed_domains": []any{"shop.test"}})
+					in.setOmenRole(mount+"/roles/a.shop", openbao.Fields{"server_flag": true, "allow_bare_domains": true, "allowed_domains": []any{"shop.test"}})
 				}
 				in.EarlierRoles["old_int/roles/a.shop"] = in.Roles["old_int/roles/a.shop"]
 				delete(in.Roles, "old_int/roles/a.shop")

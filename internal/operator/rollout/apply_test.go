@@ -28,7 +28,7 @@ func serveFleet(t *testing.T, s *baostub.Stub) {
 	s.Set("pki_int/issuer/default/json", openbao.Fields{"certificate": root})
 	s.Set("auth/tpm/hosts/detailed", baostub.Listing{"db": openbao.Host{AKName: "00"}, "web": openbao.Host{AKName: "00"}})
 	s.Set("pki_int/roles", baostub.Listing{"db.nginx": nil})
-	s.Set("pki_int/roles/db.nginx", openbao.Fields{"server_flag": true, "allowed_domains": []string{"db.test"}})
+	s.Set("pki_int/roles/db.nginx", openbao.Fields{"server_flag": true, "allowed_domains": []string{"db.test"}, "not_before_bound": "forbid", "not_after_bound": "forbid"})
 	s.Set("sys/internal/ui/mounts", openbao.Fields{"secret": openbao.Fields{"kv/": openbao.Fields{"type": "kv", "options": openbao.Fields{"version": "2"}}}})
 	s.Client.PluginVersion = "v0.3.0"
 }

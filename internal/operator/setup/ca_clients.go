@@ -9,7 +9,6 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/pkirole"
-	"funlab.casa/omen/internal/shared/program"
 )
 
 // A CA of the fleet may have clients other than omen-agent. They send no reports, so a rotation
@@ -49,10 +48,10 @@ func foreignRoutes(bao *openbao.Client, mount string) (paths []string) {
 		isEnrolled[h.Name] = true
 	}
 	for _, role := range allRoles(bao, mount) {
-		if isEnrolled[role.Host()] && !strings.Contains(role.Program(), ".") {
+		if isEnrolled[role.Host()] && bao.OwnerOf(role) != openbao.SiteRole {
 			continue // the host's role, even if the operator wrote it
 		}
-		if !isNamedLikeHostRole(role) || !hasOmenLimits(role) {
+		if !role.IsFromOmen() {
 			paths = append(paths, role.Path())
 		}
 	}
@@ -66,18 +65,6 @@ func foreignRoutes(bao *openbao.Client, mount string) (paths []string) {
 
 func allRoles(bao *openbao.Client, mount string) []*pkirole.Role {
 	return bao.Roles([]string{mount}, func(string) bool { return true })
-}
-
-// isNamedLikeHostRole reports whether a role's name has the format HOST.CERTIFICATE.
-func isNamedLikeHostRole(role *pkirole.Role) bool {
-	_, ok := program.CertificateByName(role.Program())
-	return ok
-}
-
-// hasOmenLimits reports whether a role has two uncommon settings that omen gives to all of its roles.
-// They tell web.nginx from a role that is named after a domain, such as example.test.
-func hasOmenLimits(role *pkirole.Role) bool {
-	return role.Fields["not_before_bound"] == "forbid" && role.Fields["not_after_bound"] == "forbid"
 }
 
 // rolesUsing returns the paths of a mount's roles that issue from one of the given CAs.

@@ -74,7 +74,8 @@ func (r *Rotation) checkConstraintsTransferable(root *x509.Certificate) {
 func widerDomainsHint(bao *openbao.Client, mount string, existing, added []string) string {
 	child := bao.Child()
 	var names []string
-	for _, role := range lists.Filter(allRoles(child, mount), isNamedLikeHostRole) {
+	roles, _ := child.SplitRoles(allRoles(child, mount))
+	for _, role := range roles {
 		names = append(names, role.Domains...)
 	}
 	kept := lists.Filter(domainFlags(existing), func(domain string) bool {

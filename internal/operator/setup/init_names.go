@@ -63,9 +63,10 @@ func (i *initializer) hostRoles() []*pkirole.Role {
 		enrolled[h.Name] = true
 	}
 	isEnrolled := func(host string) bool { return enrolled[host] }
-	if roles := i.Bao.Roles([]string{i.current.PKI.Path}, isEnrolled); len(roles) > 0 {
+	if roles, _ := i.Bao.SplitRoles(i.Bao.Roles([]string{i.current.PKI.Path}, isEnrolled)); len(roles) > 0 {
 		return roles
 	}
 	isSigner := func(path string) bool { return i.mounts[path+"/"].Description == SignerMountDescription }
-	return i.Bao.Roles(lists.Filter(i.mounts.PathsOfType("pki"), isSigner), isEnrolled)
+	roles, _ := i.Bao.SplitRoles(i.Bao.Roles(lists.Filter(i.mounts.PathsOfType("pki"), isSigner), isEnrolled))
+	return roles
 }

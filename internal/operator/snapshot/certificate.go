@@ -97,7 +97,7 @@ func LoadCertificates(bao *openbao.Client, hosts []*Host) {
 }
 
 func (s selection) loadCertificates(bao *openbao.Client, hosts []*Host) {
-	index := newRoleIndex(hosts, s.readRoles(bao, bao.PKIMounts))
+	index := newRoleIndex(hosts, rolesInUse(bao, hosts, s.readRoles(bao, bao.PKIMounts)))
 	dropStaleRoles(bao, hosts)
 	if s.alwaysSearch || !s.readsByName() || slices.ContainsFunc(hosts, (*Host).needsSearch) {
 		for _, mount := range index.mounts {
@@ -107,6 +107,25 @@ func (s selection) loadCertificates(bao *openbao.Client, hosts []*Host) {
 		}
 	}
 	applyReports(bao, hosts)
+}
+
+// rolesInUse returns the roles from which the hosts are meant to have a certificate. A joined host
+// reports all its certificates, so its permissions need not be read.
+func rolesInUse(bao *openbao.Client, hosts []*Host, roles []*pkirole.Role) []*pkirole.Role {
+	joined := map[string]*openbao.Report{}
+	for _, h := range hosts {
+		if h.Report != nil && h.Report.Document != "" {
+			joined[h.Name] = h.Report
+		}
+	}
+	_, ofSite := bao.SplitRoles(lists.Filter(roles, func(r *pkirole.Role) bool { return joined[r.Host()] == nil }))
+	return lists.Filter(lists.Subtract(roles, ofSite...), func(r *pkirole.Role) bool {
+		if joined[r.Host()] == nil || r.IsFromOmen() {
+			return true
+		}
+		_, isReported := joined[r.Host()].Find(r.Program())
+		return isReported
+	})
 }
 
 // applyReports makes [Host.Certificates] describe the certificates that the hosts have installed.

@@ -16,8 +16,14 @@ import (
 
 func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
 	clear(o.Roles)
-	for _, role := range selected.readRoles(r.bao, o.Mounts()) {
+	roles := selected.readRoles(r.bao, o.Mounts())
+	for _, role := range roles {
 		o.Roles[role.Path()] = role
+	}
+	_, ofSite := r.bao.SplitRoles(roles)
+	o.IsSiteRole = map[string]bool{}
+	for _, role := range ofSite {
+		o.IsSiteRole[role.Path()] = true
 	}
 	o.Policies = selected.readPolicies(r.bao)
 }

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -49,7 +50,8 @@ type searcher struct {
 func SearchCertificates(bao *openbao.Client, names []string) *Search {
 	hosts := Hosts(bao, HostQuery{})
 	s := &searcher{bao: bao, granted: map[string][]*Host{}, reporters: reportersBySerial(hosts), names: map[string]bool{}}
-	s.index = newRoleIndex(hosts, selectFleet(hosts).readRoles(bao, bao.PKIMounts))
+	hostRoles, siteRoles := bao.SplitRoles(selectFleet(hosts).readRoles(bao, bao.PKIMounts))
+	s.index = newRoleIndex(hosts, hostRoles)
 	s.Hosts = lists.Filter(hosts, func(h *Host) bool { return slices.Contains(names, h.Name) })
 	s.NotFound = map[string][]report.Certificate{}
 	if len(s.Hosts) == 0 {
@@ -66,6 +68,9 @@ func SearchCertificates(bao *openbao.Client, names []string) *Search {
 	for _, mount := range mounts {
 		s.searchMount(mount)
 	}
+	s.searchSiteRoles(lists.Filter(siteRoles, func(r *pkirole.Role) bool {
+		return slices.Contains(names, r.Host()) && !slices.Contains(mounts, r.Mount)
+	}))
 	for _, h := range s.Hosts {
 		for _, reported := range h.installedCertificates() {
 			if !s.lookUp(reported.Serial, lists.Union(mounts, bao.PKIMounts...)) {
@@ -151,6 +156,22 @@ func (s *searcher) searchMount(mount string) {
 			s.Found = append(s.Found, s.attribute(valid[i], cert))
 		}
 	}
+}
+
+// searchSiteRoles adds the certificates of roles that are named after a selected host, in mounts that
+// the host cannot use. An earlier policy may have granted them.
+func (s *searcher) searchSiteRoles(roles []*pkirole.Role) {
+	var mounts []string
+	for _, r := range roles {
+		mounts = lists.Union(mounts, r.Mount)
+	}
+	for _, mount := range mounts {
+		s.searchMount(mount)
+	}
+	s.Found = slices.DeleteFunc(s.Found, func(found FoundCertificate) bool {
+		allows := func(r *pkirole.Role) bool { return r.Mount == found.Mount && allowsAllNames(r, found.Names) }
+		return slices.Contains(mounts, found.Mount) && !slices.ContainsFunc(roles, allows)
+	})
 }
 
 // lookUp reads a certificate that a selected host reports, and reports whether one of the mounts stores

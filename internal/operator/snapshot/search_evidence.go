@@ -37,12 +37,38 @@ func (s *searcher) attribute(issued openbao.IssuedCertificate, cert *x509.Certif
 	found.allNames = withoutExtraEmails(found.allNames)
 	issued.Names = withoutExtraEmails(issued.Names)
 	for _, c := range s.candidates(issued) {
+		if cert != nil && s.isRuledOutByKey(c.PKIRole.Host(), found, cert) {
+			continue
+		}
 		found.Owners = lists.Union(found.Owners, c.PKIRole.Host())
 		if c.explains(found) {
 			found.IsExplained = true
 		}
 	}
 	return found
+}
+
+// isRuledOutByKey reports whether a selected host cannot have got a certificate, because it may only use
+// roles that sign another type of key.
+func (s *searcher) isRuledOutByKey(host string, found FoundCertificate, cert *x509.Certificate) bool {
+	i := slices.IndexFunc(s.Hosts, func(h *Host) bool { return h.Name == host })
+	if i < 0 || cert.PublicKeyAlgorithm == x509.ECDSA || slices.Contains(found.Reporters, host) {
+		return false
+	}
+	rules, isComplete := s.bao.HostRules(host)
+	if !isComplete || rules.AllowsWrite(found.Mount+"/sign-verbatim") {
+		return false
+	}
+	var ecRoutes []string
+	for _, c := range s.Hosts[i].Certificates {
+		if c.PKIRole.KeyType != "ec" {
+			return false
+		}
+		ecRoutes = append(ecRoutes, c.PKIRole.Mount+"/sign/"+c.PKIRole.Name)
+	}
+	return !slices.ContainsFunc(rules, func(rule openbao.Rule) bool {
+		return grantedMount(rule, s.bao.PKIMounts) == found.Mount && !slices.Contains(ecRoutes, rule.Path)
+	})
 }
 
 // withoutExtraEmails drops email addresses, unless there is no other name. OpenBao signs the DNS name

@@ -32,12 +32,8 @@ func selectFleet(hosts []*Host) selection {
 
 func (s selection) readsByName() bool { return !s.isFleet && len(s.names) <= maxReadsByName }
 
-// readRoles reads the PKI roles of the selected hosts.
+// readRoles reads the PKI roles that are named after the selected hosts. Some may be the site's.
 func (s selection) readRoles(bao *openbao.Client, mounts []string) []*pkirole.Role {
-	return slices.DeleteFunc(s.readRolesByPrefix(bao, mounts), bao.IsOtherClientsRole)
-}
-
-func (s selection) readRolesByPrefix(bao *openbao.Client, mounts []string) []*pkirole.Role {
 	if s.readsByName() {
 		return slices.Concat(openbao.ParallelMap(s.names, func(host string) []*pkirole.Role { return bao.HostRoles(mounts, host) })...)
 	}

@@ -78,6 +78,12 @@ func (r *Role) Host() string {
 	return host
 }
 
+// IsFromOmen reports whether the role's content shows that omen wrote it, or that an operator followed
+// the manual to write it for a host. Every release has set both of these uncommon limits.
+func (r *Role) IsFromOmen() bool {
+	return strings.Count(r.Name, ".") == 1 && r.Fields["not_before_bound"] == "forbid" && r.Fields["not_after_bound"] == "forbid"
+}
+
 // Program returns the program part of a role name in the format <host>.<program>.
 func (r *Role) Program() string {
 	_, program, _ := strings.Cut(r.Name, ".")

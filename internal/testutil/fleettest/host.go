@@ -59,6 +59,12 @@ func (f *Fleet) Enrol(name, program string, names ...string) *Host {
 	return h
 }
 
+// WriteSiteRole writes a PKI role for one name, with OpenBao's defaults and any type of key.
+func (f *Fleet) WriteSiteRole(mount, role, name string) {
+	f.t.Helper()
+	f.Write(mount+"/roles/"+role, map[string]any{"allowed_domains": name, "allow_bare_domains": true, "allow_ip_sans": false, "allow_localhost": false, "key_type": "any", "max_ttl": "24h"})
+}
+
 // WritePKIRole writes the documented PKI role for a server certificate with the given DNS names and
 // IP addresses. overrides replaces individual fields of the role.
 func (f *Fleet) WritePKIRole(mount, role string, names []string, overrides map[string]any) {
@@ -78,6 +84,7 @@ func (f *Fleet) WritePKIRole(mount, role string, names []string, overrides map[s
 		"allow_ip_sans": len(networks) > 0, "allowed_ip_sans_cidr": networks,
 		"server_flag": true, "client_flag": false, "key_type": "ec", "key_bits": 256, "key_usage": []string{"DigitalSignature"},
 		"ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s", "no_store": false, "generate_lease": false,
+		"not_before_bound": "forbid", "not_after_bound": "forbid",
 	}
 	for key, value := range overrides {
 		fields[key] = value
