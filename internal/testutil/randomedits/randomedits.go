@@ -50,6 +50,7 @@ func ShortSequence() []Step {
 		{"withdrawals", (*run).withdrawFromWaitingHost},
 		{"hand-edit", (*run).editByHand},
 		{"wrong-certificate", (*run).presentWrongCertificate},
+		{"site-files", (*run).editOmensFiles},
 		{"pruned-service", (*run).pruneService},
 		{"revoked-host", (*run).revokeHost},
 	}
@@ -91,6 +92,7 @@ type run struct {
 	written file      // the present content of fleet.toml
 	plans   []plan    // the plans since a file was last applied in full
 	hints   []finding // the findings of the last omen status that have a command
+	planted siteObjects
 	// wasKilled is set while a host could not finish or undo its last change.
 	wasKilled bool
 }
@@ -112,7 +114,9 @@ func Run(t *testing.T, f Fleet, seed uint64, steps []Step) {
 		hasPassed := t.Run(step.name, func(t *testing.T) {
 			r.t = t
 			r.random = rand.New(rand.NewPCG(seed, uint64(i)+1))
+			r.plantBetweenSteps()
 			step.take(r)
+			r.checkPlanted()
 		})
 		if !hasPassed {
 			return
