@@ -60,7 +60,11 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	}))
 	expect(1, "omen runtime-policy add base tool.deb", `has no runtime policy "base"`)
 	expect(1, "omen runtime-policy create ../base image", "not a policy name")
-	expect(0, "omen runtime-policy create base image", "with 1 digest.")
+	// The user keylime may own this file, which Python would evaluate as root.
+	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
+	must.OK(t, host.WriteFile(logging, []byte("[handler_consoleHandler]\nclass = FileHandler\nargs = ('/run/marker',)\n"), 0o644))
+	expect(0, "omen runtime-policy create base image; test ! -e marker", "with 1 digest.")
+	expect(0, "keylime-policy --help; rm marker "+logging)
 	expect(1, "omen runtime-policy create base tool.deb", "already has")
 	expect(1, "omen runtime-policy add base tool.deb spec", "read spec: line 1 is not")
 	expect(0, "omen runtime-policy add base tool.deb RPMS/tool.rpm", "added 2 digests, 3 in total")

@@ -227,7 +227,7 @@ func (c *change) build(ctx context.Context, base []byte) ([]byte, error) {
 	for _, file := range c.keyFiles {
 		args = append(args, "--add-ima-signature-verification-key="+file)
 	}
-	if output, err := runTool(ctx, "keylime-policy", args...); err != nil {
+	if output, err := runKeylimePolicy(ctx, dir, args...); err != nil {
 		return nil, fmt.Errorf("%w%s", err, errorSuffix(output))
 	}
 	return safefs.ReadFile(policy, maxOutputSize)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 
 	"funlab.casa/omen/internal/util/errhint"
@@ -23,10 +24,17 @@ const (
 	maxErrorSize = 500
 )
 
-// runTool runs a program and returns its standard output, even if the program fails.
-func runTool(ctx context.Context, name string, args ...string) (string, error) {
+// runKeylimePolicy runs keylime-policy and returns its standard output, even if the program fails.
+//
+// Python evaluates parts of Keylime's logging configuration, which the user keylime may own, so the program
+// gets an empty configuration in tempDir. With /dev/null, Keylime would fall back to /etc/keylime.
+func runKeylimePolicy(ctx context.Context, tempDir string, args ...string) (string, error) {
+	logging := filepath.Join(tempDir, "logging.conf")
+	if err := os.WriteFile(logging, nil, 0o600); err != nil {
+		return "", err
+	}
 	var output []byte
-	err := streamTool(ctx, nil, readInto(&output), name, args...)
+	err := streamTool(ctx, toolInput{env: []string{"KEYLIME_LOGGING_CONFIG=" + logging}}, readInto(&output), "keylime-policy", args...)
 	return string(output), err
 }
 
@@ -52,16 +60,22 @@ func streamPackage(ctx context.Context, path string, read func(io.Reader) error,
 		return err
 	}
 	defer file.Close()
-	return streamTool(ctx, file, read, name, append(args, "/dev/stdin")...)
+	return streamTool(ctx, toolInput{stdin: file}, read, name, append(args, "/dev/stdin")...)
+}
+
+type toolInput struct {
+	stdin io.Reader
+	env   []string // added to the environment
 }
 
 // streamTool runs a program and passes its standard output to read.
-func streamTool(ctx context.Context, stdin io.Reader, read func(io.Reader) error, name string, args ...string) error {
+func streamTool(ctx context.Context, input toolInput, read func(io.Reader) error, name string, args ...string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var stderr tailWriter
 	command := exec.CommandContext(ctx, name, args...)
-	command.Stdin = stdin
+	command.Stdin = input.stdin
+	command.Env = append(os.Environ(), input.env...)
 	command.Stderr = &stderr
 	stdout, err := command.StdoutPipe()
 	if err != nil {
