@@ -3,21 +3,26 @@
 package audit
 
 import (
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/planner"
 )
 
-// noteMissingLoginKeys lists the hosts whose Keylime agent could get more than its own certificate. That
-// agent can use the TPM, and so can log in as its host.
+// noteMissingLoginKeys lists the hosts on which the user keylime could get more than a Keylime agent's
+// certificate. That user can use the TPM, and so can log in as the host.
 func (a *auditor) noteMissingLoginKeys() {
-	hasPullAgent := map[string]bool{}
+	runsKeylime := map[string]bool{}
 	hasOtherCertificate := map[string]bool{}
 	for _, r := range a.roles {
-		if r.Program() == "agent" {
-			hasPullAgent[r.Host()] = true
-		} else {
+		if !a.isHostRole[r] {
+			continue
+		}
+		if slices.Contains([]string{"agent", "verifier", "registrar"}, r.Program()) {
+			runsKeylime[r.Host()] = true
+		}
+		if r.Program() != "agent" {
 			hasOtherCertificate[r.Host()] = true
 		}
 	}
@@ -25,12 +30,12 @@ func (a *auditor) noteMissingLoginKeys() {
 	for _, h := range a.hosts {
 		switch {
 		case h.LoginKey.RequiredKey() != "":
-		case !hasPullAgent[h.Name] && !h.LastReport().HasPushAgent():
+		case !runsKeylime[h.Name] && !h.LastReport().HasPushAgent():
 		case hasOtherCertificate[h.Name], len(planner.SecretsInPolicy(a.policies[attest.HostPolicy(h.Name)], h.Name)) > 0:
 			exposed = append(exposed, h.Name)
 		}
 	}
 	if len(exposed) > 0 {
-		a.result.Notes = append(a.result.Notes, "the Keylime agent can use the TPM to get its host's secrets and other certificates. To stop that, set login_key = true for "+strings.Join(exposed, ", "))
+		a.result.Notes = append(a.result.Notes, "Keylime's services can use the TPM to get their host's secrets and other certificates. To stop that, set login_key = true for "+strings.Join(exposed, ", "))
 	}
 }
