@@ -32,6 +32,7 @@ type applier struct {
 	unchangedHosts            []string                // hosts of earlier waves that omen could not update
 	failedServer              string                  // a host of Keylime's verifier or registrar on which this rollout has failed
 
+	newLoginKeys     sync.Map     // host name for each login key that this rollout has read
 	pendingDownloads atomic.Int32 // number of hosts that have failed with a DownloadNeededError
 }
 

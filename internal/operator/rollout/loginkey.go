@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -31,6 +32,9 @@ func (a *applier) recordLoginKey(bao *openbao.Client, h *fleet.Host, d *planner.
 	if key == previous {
 		return nil
 	}
+	if owner := a.claimLoginKey(h.Name, key); owner != h.Name {
+		return errhint.Errorf(`a cloned disk needs its own key. See "Golden images, clones and snapshots" in the manual`, "the host has the same login key as %s", owner)
+	}
 	bao.Apply(a.observed.RequireLoginKey(h, key))
 	if err := bao.Err(); err != nil {
 		return err
@@ -41,4 +45,15 @@ func (a *applier) recordLoginKey(bao *openbao.Client, h *fleet.Host, d *planner.
 		r.Notes = append(r.Notes, "replaced the login key "+previous.Short()+" with "+key.Short())
 	}
 	return nil
+}
+
+// claimLoginKey returns the host that a key belongs to, which is host unless another has had the key first.
+func (a *applier) claimLoginKey(host string, key loginkey.Public) (owner string) {
+	for name, record := range a.observed.Hosts {
+		if record.LoginKey.RequiredKey() == key {
+			return name
+		}
+	}
+	first, _ := a.newLoginKeys.LoadOrStore(key, host)
+	return fmt.Sprint(first)
 }

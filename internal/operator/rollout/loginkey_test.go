@@ -7,8 +7,10 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/baostub"
 )
 
@@ -27,7 +29,11 @@ func TestLoginKeyIsRecordedOnlyOnceHostHasIt(t *testing.T) {
 		}, want: "upgrade failed", unwanted: "PUT"},
 		"another machine":           {change: func(r *testRun) { r.identity.TPM = "sha256-other" }, want: "enrolled with a different one", unwanted: "PUT"},
 		"another value in the file": {change: func(r *testRun) { r.host.LoginKeyValue = "ed25519-bb" }, want: "does not have the login key", unwanted: "PUT"},
-		"OpenBao fails":             {change: func(r *testRun) { r.Set(write, baostub.Broken()) }, want: "storage failed", unwanted: "PUT grant"},
+		"clone of an enrolled host": {change: func(r *testRun) {
+			r.applier.observed.Hosts["db"] = openbao.Host{LoginKey: &loginkey.Status{Public: "ed25519-aa"}}
+		}, want: "same login key as db", unwanted: "PUT"},
+		"clone in the same apply": {change: func(r *testRun) { r.applier.claimLoginKey("db", "ed25519-aa") }, want: "same login key as db", unwanted: "PUT"},
+		"OpenBao fails":           {change: func(r *testRun) { r.Set(write, baostub.Broken()) }, want: "storage failed", unwanted: "PUT grant"},
 	}.run(t, func(r *testRun) {
 		r.identity.LoginKey = "ed25519-aa"
 		r.replaceJoin(planner.Report)
