@@ -24,5 +24,7 @@ that host, because a pattern selects only hosts that cannot log in.`
 // Run allows quarantined or disabled hosts to log in again.
 func (c *enableCommand) Run(s *session, bao *openbao.Client) error {
 	p, blocked := admin.Enable(bao, c.Names...)
+	file, _ := s.readOptionalFleet(c.File) // runPlanAndRenew reports the error
+	admin.WarnAboutMissingConditions(p, file, blocked)
 	return c.runPlanAndRenew(s, p, c.Yes, blocked)
 }

@@ -38,3 +38,19 @@ func TestInitNamesWhatOpenBaoLacks(t *testing.T) {
 	t.Setenv("BAO_TOKEN", f.CreateToken("admin"))
 	runOmenLine(t, "init -y").expect(3, "needs the root token")
 }
+
+func TestEnableWarnsAboutConditionThatIsNotInForce(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.NewHost("web")
+	enable := func(value string) *result {
+		table := "[host.web]\nagent = 'web.example.test'\nattest = true\nrequire_attestation = " + value
+		runOmenLine(t, "quarantine web -y").expect(0)
+		return runOmenLine(t, "enable web -y --no-ssh -f "+writeFleetFile(t, f.hosts+table))
+	}
+	f.applyRequiringHost(web, "false").expect(0)
+	enable("true\nlogin_key = true").expect(0, "without login_key or require_attestation")
+	f.applyRequiringHost(web, "true").expect(0)
+	got := enable("true")
+	got.expect(0)
+	got.expectAbsent("would get its secrets")
+}

@@ -6,9 +6,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
+	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
+	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -80,4 +84,30 @@ func openViolations(p *plan.Plan) map[string]string {
 		}
 	}
 	return reasons
+}
+
+// WarnAboutMissingConditions warns about each named host for which OpenBao does not enforce the file's
+// login_key or require_attestation. file may be nil.
+func WarnAboutMissingConditions(p *plan.Plan, file *fleet.Fleet, names []string) {
+	for _, name := range names {
+		h := file.Find(name)
+		if h == nil {
+			continue
+		}
+		bao := p.Bao.Child()
+		var missing []string
+		if h.LoginKey == fleet.On {
+			if key := bao.Host(name).LoginKey.RequiredKey(); key == "" || key != cmp.Or(h.LoginKeyValue, key) {
+				missing = append(missing, "login_key")
+			}
+		}
+		if planner.RequiresAttestation(h) && keylimestatus.NewAttestations(bao.Keylime()).Requirement(name) == nil {
+			missing = append(missing, "require_attestation")
+		}
+		if err := bao.Err(); err != nil {
+			p.Warnf("cannot tell whether %s is in force for %s: %v", strings.Join(missing, " or "), name, err)
+		} else if len(missing) > 0 {
+			p.Warnf(`%s would get its secrets and certificates without %s. Run "omen apply %[1]s" first`, name, strings.Join(missing, " or "))
+		}
+	}
 }

@@ -49,20 +49,10 @@ func (p *hostPlanner) wantsLoginKey() bool {
 	return p.observed.LoginKeyOf(p.host) != "" && !p.options.Prune
 }
 
-// mustReadLoginKey reports whether only the host can show that it has the key that the file asks for.
+// mustReadLoginKey reports whether only the host knows the key that the file asks for. It ignores the
+// host's report, which the intruder whom the key shuts out can write.
 func (p *hostPlanner) mustReadLoginKey() bool {
-	recorded := p.observed.LoginKeyOf(p.host)
-	switch {
-	case p.host.LoginKey != fleet.On:
-		return false
-	case p.host.LoginKeyValue == "":
-		return recorded == ""
-	case recorded != "": // the host may be locked out, and unable to correct its report
-		return false
-	case p.isNewMachine(), !p.record.HasLoggedIn():
-		return false
-	}
-	return p.record.Report == nil || !p.record.Report.LoginKeys
+	return p.host.LoginKey == fleet.On && p.host.LoginKeyValue == "" && p.observed.LoginKeyOf(p.host) == ""
 }
 
 // readsLoginKey reports whether omen reads the key from a host that it may connect to.
@@ -120,16 +110,12 @@ func (p *hostPlanner) planEndOfLoginKey(recorded loginkey.Public) {
 
 func (p *hostPlanner) reportUnrecordedLoginKey() {
 	if p.record.IsBlocked() {
-		p.warnf(`%s has no login key yet, because it is %s. Apply the file again once it is enabled`, p.host.Name, p.record.State)
+		p.warnf(`%s has no login key yet, because it is %s. Run "omen apply %[1]s" before you enable it`, p.host.Name, p.record.State)
 		return
 	}
 	drift := &Drift{
 		Host: p.host.Name, Differs: true, Persists: true, Problem: "omen cannot read the login key without SSH",
 		Hint: `run "omen-agent identity --login-key" on the host, and set login_key in the host's table to the value that it prints`,
-	}
-	if p.host.LoginKeyValue != "" {
-		drift.Problem = "omen-agent is too old for a login key, according to its last report"
-		drift.Hint = `upgrade omen-agent, run "omen-agent report" on the host, and apply again`
 	}
 	p.diff.Drifts = append(p.diff.Drifts, drift)
 	p.diff.unrecordedLoginKeys = append(p.diff.unrecordedLoginKeys, drift)

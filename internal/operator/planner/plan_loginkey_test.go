@@ -44,8 +44,8 @@ func TestPlanOfLoginKey(t *testing.T) {
 		"new TPM ID":            {lines: keyOn + tpm, change: withoutRecord, want: readsKey},
 		"new TPM ID, no SSH":    {lines: keyOn + tpm + noSSH, change: withoutRecord, want: "not in effect", unwanted: "tpm_ids"},
 		"old plugin":            {lines: keyOn, change: func(in *planInput) { in.LoginKeysUnsupported = true }, want: "needs a newer plugin"},
-		"old agent":             {lines: keyListed, change: withOldAgent, want: readsKey, unwanted: writes},
-		"old agent, no SSH":     {lines: keyListed + noSSH, change: withOldAgent, want: "too old", unwanted: writes},
+		"false report":          {lines: keyListed, change: withOldAgent, want: writes, unwanted: readsKey},
+		"false report, no SSH":  {lines: keyListed + noSSH, change: withOldAgent, want: writes},
 	}.run(t, func(in *planInput) { in.record.Report.LoginKeys = true })
 }
 
