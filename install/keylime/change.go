@@ -90,6 +90,8 @@ func (c EntryChange) write(config *safefs.Dir, e *Entry) error {
 		dir = subdir
 	}
 	switch {
+	case c.isDir() && c.Before != nil && c.After != nil && !c.isNoOp():
+		return setDirOwner(dir, c.Name, e)
 	case c.isDir() && e != nil:
 		return ensureDir(dir, c.Name, e)
 	case c.isDir(): // remove the directory, unless other files were added to it
@@ -124,6 +126,22 @@ func ensureDir(dir *safefs.Dir, name string, e *Entry) error {
 		return err
 	}
 	defer created.Close()
+	return dir.Sync()
+}
+
+// setDirOwner does not follow a symlink.
+func setDirOwner(parent *safefs.Dir, name string, e *Entry) error {
+	if err := ensureDir(parent, name, e); err != nil {
+		return err
+	}
+	dir, err := parent.OpenSubdir(name)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := dir.Chown(e.Mode, e.UID, e.GID); err != nil {
+		return err
+	}
 	return dir.Sync()
 }
 
@@ -191,7 +209,7 @@ func readRecord(config *safefs.Dir, component string) (*Entry, undoRecord, error
 }
 
 // check validates the backup's file name, which is later used as a path. The record is untrusted,
-// because Keylime's user owns its directory and could forge it.
+// because Keylime's user may own its directory, and could forge it.
 func (r undoRecord) check(component string) error {
 	if b := cmp.Or(r.Edit, &mainFileEdit{}).Backup; b != "" && (!strings.HasPrefix(b, mainFileName(component)+".backup-") || strings.Contains(b, "/")) {
 		return fmt.Errorf("%q is not the name of a backup", b)

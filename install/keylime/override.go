@@ -95,20 +95,20 @@ func (d DropIn) findInaccessibleDirs(root string) []Finding {
 	var findings []Finding
 	for path, want := range map[string]uint32{filepath.Join(root, ConfigDir): 1, filepath.Dir(d.path(root)): 5} {
 		if info, err := os.Stat(path); err == nil && info.IsDir() && !d.canAccess(info, want) {
-			findings = append(findings, newFinding(true, "make the service's user the owner of the directory, with mode 500", path, "", ErrIgnored))
+			findings = append(findings, newFinding(true, "the service's user must be able to list and enter the directory", path, "", ErrIgnored))
 		}
 	}
 	return findings
 }
 
 // unreadableFileHint returns the hint for a file that the component's user cannot read. The hint
-// deliberately suggests no command. The component's user owns the directory, and could use a
+// deliberately suggests no command. The component's user may own the directory, and could use a
 // symlink to redirect root's command to any other file.
 func unreadableFileHint(path string) string {
 	if target, err := os.Readlink(path); err == nil {
 		return "remove it, because it is a symlink to " + target
 	}
-	return "make the service's user the owner of the file, with mode 440. Until then, Keylime ignores it"
+	return "the service's user must be able to read the file, for example through its group. Until then, Keylime ignores it"
 }
 
 // examineFile checks a configuration file other than the managed drop-in.

@@ -241,7 +241,7 @@ func TestHintsContainNoUnsafeCommands(t *testing.T) {
 		if strings.Contains(hint, "chown") || strings.Contains(hint, "chmod") || strings.Contains(hint, "id #") {
 			t.Errorf("%v: %s", f.Err, hint)
 		}
-		if strings.Contains(hint, "is a symlink to ../shadow") || strings.Contains(hint, "with mode 440") {
+		if strings.Contains(hint, "is a symlink to ../shadow") || strings.Contains(hint, "must be able to read the file") {
 			hints++
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -23,6 +24,7 @@ type componentState struct {
 	profile    Profile
 	dropInDir  *Entry // the conf.d directory
 	dropIn     *Entry // the managed drop-in in conf.d
+	uuidFile   *Entry // the UUIDFile in conf.d
 	recordFile *Entry // the file that stores the undo record
 	record     undoRecord
 	main       *Entry // main configuration file; nil unless omen-agent edited it
@@ -55,6 +57,10 @@ func readComponentState(config *safefs.Dir, profile Profile) (s componentState, 
 		return s, err
 	}
 	s.dropInDir = &Entry{IsFolder: true, Mode: info.Mode, UID: info.UID, GID: info.GID}
+	s.uuidFile, err = readEntry(dropInDir, UUIDFile)
+	if err != nil && !errors.Is(err, safefs.ErrUnsafeFile) { // a symlink is not omen-agent's file
+		return s, err
+	}
 	s.dropIn, err = readEntry(dropInDir, DropInFile)
 	return s, err
 }
@@ -102,16 +108,36 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Change, e
 		return Change{}, err
 	}
 	next, _ := current.revertMainFile() //nolint:errcheck // the drop-in overrides the edits; PrepareRemoval reports the error
-	if current.dropInDir == nil {
-		next.dropInDir = &Entry{IsFolder: true, Mode: 0o500, UID: d.UID, GID: d.GID}
+	if current.dropInDir == nil || current.record.Folder && !current.dropInDir.belongsToRoot() {
+		next.dropInDir = d.newDir()
 		next.record.Folder = true
 	}
-	next.dropIn = &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: d.Content()}
-	if current.dropIn.sameContent(next.dropIn) && d.modeAllows(current.dropIn.Mode, current.dropIn.UID, current.dropIn.GID, 4) {
-		next.dropIn = current.dropIn // keep the file, whose owner the operator may have changed
+	next.dropIn = d.newFile(d.Content())
+	isInEffect := current.dropIn.sameContent(next.dropIn) && d.modeAllows(current.dropIn.Mode, current.dropIn.UID, current.dropIn.GID, 4)
+	if isInEffect && current.dropIn.belongsToRoot() {
+		next.dropIn = current.dropIn // keep the file, whose group or mode the operator may have changed
 	}
-	return current.changeTo(next)
+	if current.uuidFile != nil && !current.uuidFile.belongsToRoot() {
+		next.uuidFile = d.newFile(current.uuidFile.Content)
+	}
+	change, err := current.changeTo(next)
+	if isInEffect && current.main.sameContent(next.main) {
+		change.Changed = false // a new owner needs no restart
+	}
+	return change, err
 }
+
+// newFile returns a file that the component can read, but not change. Keylime's agent and tenant obey
+// their configuration while they run as root.
+func (d DropIn) newFile(content []byte) *Entry {
+	return &Entry{Mode: 0o440, UID: os.Geteuid(), GID: d.GID, Content: content}
+}
+
+func (d DropIn) newDir() *Entry {
+	return &Entry{IsFolder: true, Mode: 0o750, UID: os.Geteuid(), GID: d.GID}
+}
+
+func (e *Entry) belongsToRoot() bool { return e.UID == os.Geteuid() && e.Mode&0o022 == 0 }
 
 // PrepareRemoval returns the change that restores a component's original configuration. The caller
 // performs it with [Change.Apply].
@@ -141,6 +167,7 @@ func (s componentState) changeTo(next componentState) (Change, error) {
 	entries := []EntryChange{
 		{Name: dropInDirName(component), Before: s.dropInDir, After: next.dropInDir},
 		{Folder: dropInDirName(component), Name: DropInFile, Before: s.dropIn, After: next.dropIn},
+		{Folder: dropInDirName(component), Name: UUIDFile, Before: s.uuidFile, After: next.uuidFile},
 		{Name: mainFileName(component), Before: s.main, After: next.main},
 		{Name: recordName(component), Before: s.recordFile, After: recordFile},
 	}

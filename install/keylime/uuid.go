@@ -102,9 +102,9 @@ func KeepStockUUID() Setting { return Setting{uuidKey, StockUUID} }
 
 // WriteUUIDFile writes UUIDFile next to the drop-in. config must be an open handle to ConfigDir.
 func (d DropIn) WriteUUIDFile(config *safefs.Dir) error {
-	if err := ensureDir(config, dropInDirName(d.Profile.Component), &Entry{Mode: 0o500, UID: d.UID, GID: d.GID}); err != nil {
+	if err := ensureDir(config, dropInDirName(d.Profile.Component), d.newDir()); err != nil {
 		return err
 	}
 	file := EntryChange{Folder: dropInDirName(d.Profile.Component), Name: UUIDFile}
-	return file.write(config, &Entry{Mode: 0o440, UID: d.UID, GID: d.GID, Content: []byte(uuidFileContent)})
+	return file.write(config, d.newFile([]byte(uuidFileContent)))
 }

@@ -39,6 +39,9 @@ func dropPrivileges(runAs string) error {
 	if err != nil {
 		return err
 	}
+	if uid == 0 && gid == 0 { // like the real agent, which stays root only with an empty run_as
+		return errors.New("run_as does not drop any privileges")
+	}
 	if err := syscall.Setgroups(groups); err != nil {
 		return err
 	}
