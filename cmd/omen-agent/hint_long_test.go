@@ -68,13 +68,13 @@ func TestHintCommandsFixRejectedLogin(t *testing.T) {
 	followHint(f.NewHost("web"), attest.RuleHostUnknown, "omen replace-tpm", " -y")
 
 	f.Write(role, map[string]any{"way_in": "pending", "secure_boot": "monitor"})
-	shell(extractFromHint(web, attest.RuleHostDisabled, `omen unban .*`) + " -y")
+	shell("omen unban -y " + extractFromHint(web, attest.RuleHostDisabled, `sha256-\w+`))
 	followHint(web, attest.RulePending, "omen replace-tpm", " -y")
 	db := f.NewHost("db")
 	followHint(db, attest.RulePending, "omen approve", " <<END\n"+strings.TrimPrefix(extractFromHint(db, attest.RulePending, `code [^.]*`), "code ")+"\nEND")
 
 	shell("omen quarantine db -y")
-	followHint(db, attest.RuleHostDisabled, "omen enable", " -y")
+	shell(extractFromHint(db, attest.RuleHostDisabled, `omen host [^"]*`) + " | grep quarantined && omen enable db -y")
 
 	f.Write(fleettest.AuthPath+"/host/db", map[string]any{"pcr_digests": strings.Repeat("2a", 32)})
 	shell(extractFromHint(db, attest.RuleBootPolicy, `omen host [^"]*`) + " && " + extractFromHint(db, attest.RuleBootPolicy, `bao read [^"]*`))

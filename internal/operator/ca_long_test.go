@@ -28,7 +28,8 @@ import (
 func TestCARotationResumesAfterInterruption(t *testing.T) {
 	f, _ := newTestFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
-	initAndCheckIdempotent(t, openbao.Connect(t.Context()), setup.InitOptions{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}})
+	f.Delete("sys/mounts/" + fleettest.ClientsPKIPath)
+	initAndCheckIdempotent(t, openbao.Connect(t.Context()), setup.InitOptions{Addresses: []string{os.Getenv("BAO_ADDR")}, Domains: []string{"example.test"}, Keylime: true})
 	faultProxy := f.StartProxy()
 	t.Setenv("BAO_ADDR", faultProxy.Address)
 	t.Setenv("BAO_MAX_RETRIES", "0")
@@ -137,7 +138,7 @@ func checkOnlyNewCAsRemain(t *testing.T, bao *openbao.Client, n int, oldKeys []s
 	}
 	slices.Sort(all)
 	want := fmt.Sprintf("[pki_int: Omen Intermediate CA %[1]d[example.test localhost] true pki_int: Omen Root CA %[1]d[example.test localhost] false "+
-		"pki_keylime_clients: pki_keylime_clients root %[1]d[] true pki_root: Omen Root CA %[1]d[example.test localhost] true]", n)
+		"pki_keylime_clients: Omen Keylime Clients CA %[1]d[] true pki_root: Omen Root CA %[1]d[example.test localhost] true]", n)
 	must.OK(t, bao.Err())
 	if fmt.Sprint(all) != want || len(setup.DescribeCAs(bao).CAs) != 3 {
 		t.Fatalf("generation %d has %q, and the fleet %+v", n, all, setup.DescribeCAs(bao).CAs)

@@ -318,7 +318,7 @@ func testPluginRegisteredByBinaryName(t *testing.T, c *baotest.Cluster, bao *ope
 // testSealedServer checks the errors and hints for a sealed server.
 func testSealedServer(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	mustWrite(t, bao.WithNamespace(""), "sys/seal", nil)
-	checkPlanFails(t, bao, loopbackOptions(c), "is sealed", "restart it")
+	checkPlanFails(t, bao, loopbackOptions(c), "is sealed", "it uses auto-unseal")
 	if _, err := tryRead(bao, "sys/auth"); !strings.Contains(errhint.Of(err), "unseal OpenBao") {
 		t.Errorf("%v\nhint %q", err, errhint.Of(err))
 	}
@@ -332,7 +332,7 @@ func testSealedServer(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 // succeeds after the operator has configured one.
 func testNoPluginDirectory(t *testing.T, c *baotest.Cluster, bao *openbao.Client) {
 	reconfigure(t, c.Nodes[0], func(text string) string { return strings.Replace(text, "plugin_directory", "# plugin_directory", 1) })
-	checkPlanFails(t, bao, loopbackOptions(c), "no plugin directory", "plugin_directory = \"/usr/lib/openbao/plugins\"\n  systemctl restart openbao.service\nthen run \"omen init\" again")
+	checkPlanFails(t, bao, loopbackOptions(c), "no plugin directory", "plugin_directory = \"/usr/lib/openbao/plugins\"\n  systemctl restart openbao.service\nthen run the same command again")
 	reconfigure(t, c.Nodes[0], func(text string) string { return strings.Replace(text, "# plugin_directory", "plugin_directory", 1) })
 	_, err := runInit(bao, loopbackOptions(c))
 	must.OK(t, err)

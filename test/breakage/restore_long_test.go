@@ -30,11 +30,11 @@ func (e *testEnv) wantRenewal() {
 // waiting for them to expire.
 func (e *testEnv) replaceCAs() {
 	e.t.Helper()
-	revoke := regexp.MustCompile(`bao write \S+/revoke \S+`)
+	lastToExpire := regexp.MustCompile(`serial number (\S+) in (\w+)`)
 	for range 30 {
 		result := e.run("omen ca replace")
-		if command := revoke.FindString(result.Stdout + result.Stderr); command != "" {
-			e.mustRun(command)
+		if match := lastToExpire.FindStringSubmatch(result.Stdout); match != nil {
+			e.mustRun("bao write " + match[2] + "/revoke serial_number=" + match[1])
 			continue
 		}
 		e.wantRenewal()

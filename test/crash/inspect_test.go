@@ -250,7 +250,7 @@ func (h *testHost) checkSetComplete(name string, s *certSet) error {
 			return errors.Join(fmt.Errorf("%s does not contain the key and the certificate", combinedFile), err)
 		}
 	}
-	if h.originalSet == nil || h.generalProfile {
+	if h.originalSet == nil || h.generalProfile || h.isInStore(name) { // a generation has only Omen's files
 		return h.checkDirModes(name)
 	}
 	if content, _, err := h.readFile(path.Join(name, unrelatedFile)); err != nil || string(content) != h.originalSet.originalFiles[unrelatedFile] {

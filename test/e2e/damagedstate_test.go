@@ -173,8 +173,9 @@ func (h *snapshotHost) checkUninstall(t *testing.T, tc damageCase) {
 		return tc.damage != "copy" && tc.damage != "archive" && strings.HasPrefix(name+"/", tc.path+"/")
 	}
 	result := runAgent(t.Context(), t, h.Host, "uninstall")
-	if _, missingDir, ok := strings.Cut(result.Stderr, "first run: mkdir "); ok {
-		if !isDestroyed(strings.TrimSpace(missingDir)) {
+	if match := regexp.MustCompile(`their stored copy (\S+) is missing`).FindStringSubmatch(result.Stderr); match != nil {
+		missingDir := match[1]
+		if !isDestroyed(missingDir) {
 			t.Errorf("uninstall reports an intact directory as missing: %s", result.Stderr)
 		}
 		h.shell(t, "mkdir "+missingDir)

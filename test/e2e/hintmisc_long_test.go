@@ -112,8 +112,8 @@ func testSharedCAHint(tester *hintTester) {
 	tester.testHost = tester.env.addHost(tester.ctx, tester.t, "agent", testnet.Agent)
 	tester.mustShell("cp " + testnet.AnchorFile + " " + testnet.ClientCAAnchorFile)
 	tester.mustShell("bao secrets disable " + testnet.ClientCAMount)
-	p := tester.expectDoctorProblem("pki-client-auth", "hint: ")
-	initCmd := p.suggestedCommand("omen init") + " --yes"
+	p := tester.expectDoctorProblem("pki-client-auth", "A separate CA for Keylime's clients")
+	const initCmd = "omen init --keylime --yes"
 	tester.mustShell(initCmd+" "+tester.expectProblem(initCmd, "was not created by omen").suggestedCommand("--pki pki_int"), "Keylime")
 	root := tester.mustShell("bao read -field=certificate " + testnet.ClientCAMount + "/cert/ca")
 	must.OK(tester.t, tester.WriteFile(testnet.ClientCAAnchorFile, []byte(root), 0o644))

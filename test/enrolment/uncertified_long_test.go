@@ -50,7 +50,7 @@ func TestUncertifiedTPMJoinsWithoutSSH(t *testing.T) {
 	e.removeEKCertificates()
 	id := e.find(`sha256-[0-9a-f]{64}`, e.runOnHost(0, "omen-agent identity", "NOT certified"))
 	e.writeFleet(`tpm = "uncertified:` + id + `"` + "\n" + `ssh = "10.10.3.5:1"`)
-	output := e.runAsOperator(0, "omen apply --yes", uncertifiedWarning, "could not join over SSH")
+	output := e.runAsOperator(0, "omen apply --yes", uncertifiedWarning, "not updated over SSH")
 
 	// The role now accepts uncertified EKs, but that must not admit a second uncertified TPM.
 	first := e.host

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -99,7 +100,7 @@ func TestDatabaseOutageIsReportedAsStalledVerifier(t *testing.T) {
 
 	c.pollUntilAlarm("Keylime does not attest auth")
 	c.pollUntilAlarm("critical verifier: Keylime's verifier has stopped polling")
-	if shown := c.shown(); !shown.Severe || shown.Command != "systemctl restart keylime_verifier" {
+	if shown := c.shown(); !shown.Severe || !strings.Contains(shown.Hint, "systemctl restart keylime_verifier") {
 		t.Errorf("shown as %+v", *shown)
 	}
 	c.checkHostState("auth", "active")

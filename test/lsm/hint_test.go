@@ -6,6 +6,7 @@ package lsm
 
 import (
 	"os"
+	"os/exec"
 	"regexp"
 	"testing"
 
@@ -50,7 +51,7 @@ func TestAppArmorHintMakesSealedKeyReadable(t *testing.T) {
 	f.wantServed()
 }
 
-func TestSwapHintClearsDoctorWarning(t *testing.T) {
+func TestDoctorWarnsAboutSwap(t *testing.T) {
 	if os.Getenv(moduleEnv) != "apparmor" {
 		t.Log("not applicable: SELinux does not allow this test to create a swap file")
 		return
@@ -68,6 +69,7 @@ func TestSwapHintClearsDoctorWarning(t *testing.T) {
 		}
 		return results[0]
 	}
-	runHint(t, checkMemory(doctor.Warning).Hint, "swapoff")
+	checkMemory(doctor.Warning)
+	must.OK(t, exec.Command("swapoff", "-a").Run())
 	checkMemory(doctor.OK)
 }

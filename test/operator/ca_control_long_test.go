@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/operator/openbao"
@@ -109,8 +108,7 @@ func TestNewRootMovesOutOfIssuingMount(t *testing.T) {
 	reportRoots(f, "web", nil, nil)
 	audit := runOmenLogged(t, "audit")
 	audit.expect(10, `the key of the root "Root" is in the issuing mount`)
-	_, audit.stdout, _ = strings.Cut(audit.stdout, "is in the issuing mount")
-	audit.runHint("omen ca replace").expect(10, "create the mount pki_root", `create the root CA "Root 2" in pki_root`)
+	runOmenLogged(t, "ca replace -y").expect(10, "create the mount pki_root", `create the root CA "Root 2" in pki_root`)
 	runOmenLogged(t, "ca replace -y").expect(10)
 	runOmenLogged(t, "ca replace -y").expect(0, "The CAs are replaced")
 	runOmenLogged(t, "audit").expect(0, "no problems found")

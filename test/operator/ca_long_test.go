@@ -116,9 +116,10 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 		t.Errorf("permission to create pki_root: %v before omen init and %v after, want true and false", wasAllowed, isAllowed)
 	}
 
-	finishRotation(t, 3).expect(0, `"Example Root 2" in pki_root, "Example CA 2" in pki_int`)
-	if cas := bao.CAs(fleettest.PKIPath); len(cas) != 2 || len(f.List("pki_int/keys")) != 1 || time.Until(cas[0].Certificate().NotAfter) < 1800*24*time.Hour {
-		t.Errorf("pki_int has %d CAs; the first expires at %s", len(cas), cas[0].Certificate().NotAfter)
+	finishRotation(t, 3).expect(0, `their keys: "Example Root 2" in pki_root`, `"Example CA 2" and its key stay in pki_int`)
+	signer := bao.Chain(fleettest.PKIPath, "default")[0]
+	if keys := f.List("pki_int/keys"); len(keys) != 3 || time.Until(signer.NotAfter) < 1800*24*time.Hour {
+		t.Errorf("pki_int has the keys %q; its CA expires at %s", keys, signer.NotAfter)
 	}
 }
 

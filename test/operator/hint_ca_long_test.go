@@ -67,7 +67,7 @@ func TestHintsForExternalRootKey(t *testing.T) {
 	got.runHint("echo").expect(0)
 	got.runHint("openssl").expect(0)
 	got.runHint("bao write").expect(0)
-	got.runHint("omen ca replace").expect(10, `create the intermediate CA "Example CA 2" in pki_int, under the new root`)
+	runOmenLine(t, "ca replace -y").expect(10, `create the intermediate CA "Example CA 2" in pki_int, under the new root`)
 }
 
 func TestHintForExpiredCA(t *testing.T) {

@@ -52,7 +52,7 @@ func TestPlanHintsResolveNotes(t *testing.T) {
 	wantHintResolves(t, "omen plan", "can still request www.example.test", "omen apply")
 
 	runOmenLine(t, "quarantine web -y").expect(0)
-	wantHintResolves(t, "omen plan", "is quarantined", "omen enable")
+	runOmenLine(t, "plan").after("is quarantined").runHint("omen host").runHint("omen enable").expect(0)
 
 	const policy = "sys/policies/acl/omen-host-web"
 	before, _, _ := strings.Cut(fmt.Sprint(f.Read(policy)["policy"]), `path "auth/tpm/`)
@@ -71,13 +71,13 @@ func TestPlanHintsLeadToEnforcedBootPolicy(t *testing.T) {
 	f.StoreJoinDocument()
 	web := f.Enrol("web", "nginx", "web.example.test")
 	chdirToFleet(t, hostTable(web)+"boot = \"enforce\"\n")
-	first := runOmenLine(t, "plan").after("is not enforced yet")
+	runOmenLine(t, "plan").after("is not enforced yet")
 	web.Login()
-	first.runHint("omen apply").expect(0)
+	runOmenLine(t, "apply -y").expect(0)
 	unchecked := runOmenLine(t, "plan").after("has no boot check")
 	unchecked.runHint("bao write").expect(0)
 	web.Login()
-	unchecked.runHint("omen apply").expect(0)
+	runOmenLine(t, "apply -y").expect(0)
 	web.TPM.Reset()
 	must.OK(t, web.TPM.Extend(0x000b, 4, make([]byte, 32)))
 	wantRejected(t, web, attest.RuleBootPolicy)
@@ -103,7 +103,8 @@ func TestApplyHintsForMovedDNSName(t *testing.T) {
 	} {
 		chdirToFleet(t, tc.hosts)
 		baoProxy.DenyWrites(tc.deniedPath)
-		runShell(t, "BAO_ADDR="+baoProxy.Address+" omen apply -y").after(tc.substring).runHint("omen apply").expect(0)
+		runShell(t, "BAO_ADDR="+baoProxy.Address+" omen apply -y").after(tc.substring).after("the same command again")
+		runOmenLine(t, "apply -y").expect(0)
 		runOmenLine(t, "plan").expect(0, "nothing to do")
 	}
 }
@@ -121,7 +122,8 @@ func TestPlanSuggestsInitForMissingSetup(t *testing.T) {
 	runOmenLine(t, "join-line nginx").expect(0)
 
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
-	wantHintResolves(t, "omen plan", "has no CA", "omen init")
+	runOmenLine(t, "plan").after("has no CA").expectAbsent("omen init")
+	runOmenLine(t, "init -y").expect(0)
 
 	chdirToFleet(t, fmt.Sprintf("[host.web]\ntpm = %q\nverifier = \"web.example.test\"\n", f.NewHost("web").ID))
 	wantHintResolves(t, "omen plan", "needs a CA for Keylime's clients", "omen init")
@@ -152,7 +154,8 @@ func TestHintsForUncertifiedTPM(t *testing.T) {
 	got := runOmenLine(t, "host web")
 	got.runHint("bao read").expect(0, "virtual_roots")
 	got.after("ek_classes in").runHint("bao read").expect(0, `ek_classes .*uncertified`)
-	got.runHint("bao write").expect(0)
+	got.expect(0, "allow_uncertified_ek", "Add a host whose TPM has no EK certificate")
+	f.Write(fleettest.AuthPath+"/host/web", map[string]any{"allow_uncertified_ek": true})
 	web.Login()
 }
 

@@ -49,8 +49,8 @@ func TestRotationRepeatsRevertedStage(t *testing.T) {
 		}
 	})
 	revertedRun := runThroughProxy(t, resettingProxy, "omen ca replace -y")
-	revertedRun.expect(10, `^Run "omen ca replace" again to continue\.\n`)
-	retry := revertedRun.runHint("omen ca replace")
+	revertedRun.expect(10, `^Run the same command again to continue\.\n`)
+	retry := runOmenLine(t, "ca replace -y")
 	retry.expect(10, "announce the new CA to hosts", "Waiting for")
 	retry.expectAbsent("create the root")
 }

@@ -7,7 +7,6 @@ package settings
 import (
 	"fmt"
 	"net"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -57,8 +56,8 @@ func checkBinarySecretHint(h *host) {
 	output := h.run(exitIssuing, "omen-agent secrets")
 	wantFile("good")
 
-	command := regexp.MustCompile(`base64 <file>.*=-`).FindString(output)
-	f.runAsOperator(0, strings.NewReplacer("<file>", "keytab", "<path>", "kv/shared/app").Replace(command))
+	f.wantContains(output, "Store a binary file")
+	f.runAsOperator(0, "base64 keytab | bao kv put kv/shared/app keytab:base64=-")
 	h.run(0, "omen-agent secrets")
 	wantFile(content)
 
@@ -83,7 +82,7 @@ func checkMissingSecretHint(h *host) {
 func checkDefaultIssuerHint(h *host) {
 	f := h.f
 	f.runAsOperator(0, "bao delete pki_int/issuer/default")
-	f.wantContains(h.run(exitIssuing, "omen-agent renew"), `To repair it, run "omen init" and then "omen apply"`)
+	f.wantContains(h.run(exitIssuing, "omen-agent renew"), "The CA cannot issue certificates")
 	f.runAsOperator(0, "omen init --yes && omen apply --yes")
 	h.run(0, "omen-agent renew")
 }

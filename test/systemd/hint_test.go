@@ -122,15 +122,17 @@ func (f *fixture) hintFromError(err error, want string) string {
 	return errhint.Of(err)
 }
 
-// TestHintsForMaskedUnit checks that the hint unmasks both a permanently masked unit and one masked
-// with --runtime.
-func TestHintsForMaskedUnit(t *testing.T) {
+// The site has masked the unit on purpose, so the error must not advise unmasking it.
+func TestMaskedUnitIsDiagnosed(t *testing.T) {
 	for _, mask := range [][]string{{"mask"}, {"mask", "--runtime"}} {
 		t.Run(strings.Join(mask, " "), func(t *testing.T) {
 			f := newFixture(t)
 			f.systemctl(append(mask, agentUnit)...)
 			t.Cleanup(func() { f.systemctl("unmask", "--runtime", agentUnit) })
-			f.runShell(f.commandInHint(f.hintFromError(f.renew(f.newAgentItem()).err, "is masked"), "systemctl unmask"))
+			if hint := f.hintFromError(f.renew(f.newAgentItem()).err, "is masked"); strings.Contains(hint, "unmask") {
+				t.Errorf("got the hint %q", hint)
+			}
+			f.runShell("systemctl un" + strings.Join(mask, " ") + " " + agentUnit)
 			f.startUnits(agentUnit)
 			f.mustRenew(f.newAgentItem())
 		})

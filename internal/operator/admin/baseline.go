@@ -198,7 +198,7 @@ func chooseBaseline(bao *openbao.Client, role, requested string) string {
 	case 1:
 		return baselines[0]
 	case 0:
-		bao.Failf("name a baseline with --baseline NAME. Once the role lists it in baselines, it applies to all hosts of the role",
+		bao.Failf("name a baseline with --baseline NAME, which applies to all hosts of the role once the role lists it in baselines",
 			"role %s has no baseline, so it does not check boot states", role)
 	default:
 		bao.Failf("choose one with --baseline NAME", "role %s has several baselines: %s", role, strings.Join(baselines, ", "))
