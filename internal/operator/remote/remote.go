@@ -230,8 +230,7 @@ func (c *Client) Renew(ctx context.Context, h *fleet.Host, certificates ...strin
 	for _, name := range certificates {
 		flags = append(flags, "--certificate="+name)
 	}
-	output, err := c.runRenew(ctx, h, append(flags, "--output=json")...)
-	c.relaySiteFiles(h, output)
+	_, err := c.runRenew(ctx, h, append(flags, "--output=json")...)
 	return err
 }
 
@@ -265,6 +264,7 @@ func (c *Client) runRenew(ctx context.Context, h *fleet.Host, flags ...string) (
 	for delay := time.Second; ; delay *= 2 {
 		output, err := c.runnerFor(h).runScript(ctx, nil, renewScript, flags...)
 		if err == nil || !strings.Contains(err.Error(), "another omen-agent is installing") || delay > time.Minute {
+			c.relaySiteFiles(h, output)
 			return output, err
 		}
 		if !openbao.Sleep(ctx, delay) {
