@@ -104,7 +104,7 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(10, `start issuing certificates from "Example CA 2"`)
 	runShell(t, "bao read -field=certificate pki_int/cert/ca | openssl verify -CAfile OLD-ROOT.pem -untrusted cross.pem").expect(0)
 	restoreToken()
-	finishRotation(t, 1).expect(0, `"Example CA" in pki_int`)
+	finishRotation(t, 1).expect(0, `"Example CA" and its key stay in pki_int`)
 
 	// pki_root exists now, so "omen init" withdraws the operators' permission to create it.
 	mayCreateMount := func() bool {
