@@ -27,16 +27,3 @@ func runThroughProxy(t *testing.T, handler http.Handler, command string) *result
 	defer front.Close()
 	return runShell(t, fmt.Sprintf("export BAO_ADDR=%s BAO_CACERT=%s; %s", front.URL, front.CAFile, command))
 }
-
-// denyingProxy forwards requests to OpenBao, but denies those for path.
-func denyingProxy(t *testing.T, path string) http.Handler {
-	t.Helper()
-	bao := openBaoProxy(t)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/"+path {
-			http.Error(w, `{"errors":["permission denied"]}`, http.StatusForbidden)
-			return
-		}
-		bao.ServeHTTP(w, r)
-	})
-}
