@@ -62,9 +62,9 @@ func TestFirstInstallation(t *testing.T) {
 		keylimeLiveDir + "/tenant.key":                    {0o600, serviceUID},
 		keylimeLiveDir + "/verifier-client.key":           {0o600, serviceUID},
 		keylimeLiveDir + "/ca.crt":                        {0o644, 0},
-		"etc/keylime/verifier.conf.d":                     {0o500, serviceUID},
-		"etc/keylime/verifier.conf.d/50-omen.conf":        {0o440, serviceUID},
-		"etc/keylime/tenant.conf.d/" + keylime.DropInFile: {0o440, serviceUID},
+		"etc/keylime/verifier.conf.d":                     {0o750, 0},
+		"etc/keylime/verifier.conf.d/50-omen.conf":        {0o440, 0},
+		"etc/keylime/tenant.conf.d/" + keylime.DropInFile: {0o440, 0},
 	} {
 		if mode, uid := h.modeAndOwner(name); mode != want.mode || uid != want.uid {
 			t.Errorf("%s: %o of %d, want %o of %d", name, mode, uid, want.mode, want.uid)

@@ -56,7 +56,7 @@ func TestPushAgentRestartsOnRootChange(t *testing.T) {
 			t.Errorf("%s of a host without certificate", name)
 		}
 	}
-	if mode, uid := h.modeAndOwner("etc/keylime/agent.conf.d/50-omen.conf"); mode != 0o440 || uid != serviceUID {
+	if mode, uid := h.modeAndOwner("etc/keylime/agent.conf.d/50-omen.conf"); mode != 0o440 || uid != 0 {
 		t.Errorf("drop-in: %o of %d", mode, uid)
 	}
 	if got := h.renewAndListRestarts(h.pushAgentItem(append(h.ca.RootPEM, next.RootPEM...))); len(got) > 0 {

@@ -183,7 +183,7 @@ var fileModeRules = []struct{ path, mode, owner string }{
 	{`/etc/ssl/omen(/keylime)?`, "drwxr-xr-x", "0"},
 	{`/etc/ssl/omen/keylime/[a-z-]+\.crt`, "-rw-r--r--", "0"},
 	{`/etc/ssl/omen/keylime/[a-z-]+\.key`, "Lrwxrwxrwx", "0"},
-	{`/etc/keylime/[a-z]+\.conf\.d/50-omen\.conf`, "-r--r-----", "K"},
+	{`/etc/keylime/[a-z]+\.conf\.d/50-omen\.conf`, "-r--r-----", "0"},
 	{`/var/lib/omen-agent`, "drwx--x--x", "0"},
 	{`/var/lib/omen-agent/install\.lock`, "-rw-------", "0"},
 	{`/var/lib/omen-agent/keylime`, "drwx--x--x", "0"},
