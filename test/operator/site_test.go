@@ -70,3 +70,18 @@ func TestRemoveKeepsRoleNamedAfterDNSName(t *testing.T) {
 	}
 	removed.expect(0, "web.example.test stays")
 }
+
+func TestRotationKeepsRootOfIntermediateWithSameName(t *testing.T) {
+	f := newInitializedFleet(t, "")
+	f.Write("sys/mounts/pki_vpn", map[string]any{"type": "pki"})
+	request := f.Write("pki_vpn/intermediate/generate/internal", map[string]any{"common_name": "Omen Intermediate CA", "key_type": "ec"})
+	signed := f.Write("pki_root/root/sign-intermediate", map[string]any{"csr": request["csr"], "ttl": "24h"})
+	f.Write("pki_vpn/intermediate/set-signed", map[string]any{"certificate": signed["certificate"]})
+	root := f.Read("pki_root/config/issuers")["default"]
+	runOmenLine(t, "ca replace -y").expect(10)
+	runOmenLine(t, "ca replace -y").expect(10)
+	runOmenLine(t, "ca replace -y").expect(0, `"Omen Root CA" and its key stay in pki_root`)
+	if f.Read("pki_root/config/issuers")["default"] != root {
+		t.Error("pki_root/crl no longer covers the other intermediate")
+	}
+}

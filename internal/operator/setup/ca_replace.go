@@ -155,20 +155,28 @@ func (r *Rotation) unswitchedCAs() []*authority {
 	return lists.Filter(r.authorities, func(a *authority) bool { return !a.hasSwitched() })
 }
 
-// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts.
+// planDefaultIssuers adds the steps that make the new CAs the default issuers of their mounts. A root's
+// mount that omen did not create waits for the last stage if the CA has other clients, which may
+// download the old root and its CRL from there.
 func (r *Rotation) planDefaultIssuers(a *authority) {
 	if !a.hasSwitched() {
 		r.planChainOrder(a)
 		r.makeDefault(a.nextSigner(), "start issuing certificates from %q in %s")
 	}
-	r.planDefaultRoot(a)
+	old := a.separateRootIssuer()
+	if old == nil {
+		return
+	}
+	if !isForeignMount(visibleMounts(r.Bao), old.Mount) || len(foreignRoutes(r.Bao, a.mount)) == 0 {
+		r.planDefaultRoot(a)
+	}
 }
 
 // planDefaultRoot adds the step that makes the new root the default issuer of the old root's mount,
-// unless the old root stays. The site's other CAs may then need the mount's /ca and /crl.
+// unless the old root has uses outside the fleet.
 func (r *Rotation) planDefaultRoot(a *authority) {
 	old := a.separateRootIssuer()
-	if old == nil || !old.Default || !isOmenMount(visibleMounts(r.Bao), old.Mount) {
+	if old == nil || !old.Default {
 		return
 	}
 	if next := a.nextRootIssuer(); old.Mount == next.Mount && a.otherUseOfRoot(r.Bao) == "" {

@@ -26,14 +26,21 @@ func (a *authority) validCertificates(bao *openbao.Client, mount string, cas ...
 }
 
 // isFleetCA reports whether a certificate is a CA with the same name as one of the fleet's CAs. It
-// compares names, because an interrupted run may have signed a CA that was never used.
+// compares names, because an interrupted run may have signed a CA that was never used. An intermediate
+// whose key is in another mount is not the fleet's, whatever its name.
 func (a *authority) isFleetCA(bao *openbao.Client, issued openbao.IssuedCertificate) bool {
 	hasNameOf := func(c *x509.Certificate) bool { return slices.Contains(issued.Names, c.Subject.CommonName) }
 	if !hasNameOf(a.root) && a.findInMount(func(ca *openbao.CA) bool { return hasNameOf(ca.Certificate()) }) == nil {
 		return false
 	}
 	c := bao.Certificate(issued.Mount, issued.Serial)
-	return c != nil && c.IsCA
+	if c == nil || !c.IsCA {
+		return false
+	}
+	isUsedElsewhere := func(ca *openbao.CA) bool {
+		return ca.KeyID != "" && ca.Mount != a.mount && ca.Mount != issued.Mount && ca.Certificate().Equal(c)
+	}
+	return x509util.IsSelfSignedCA(c) || a.find(isUsedElsewhere) == nil
 }
 
 // retiredKeyPrefix is added to the name of a CA key to mark the key for deletion. OpenBao requires

@@ -96,15 +96,16 @@ func TestRotationKeepsCAsThatRolesUse(t *testing.T) {
 	}.run(t, announceNextRoot, switchIssuers, func(f *rotationFixture) { f.issuers["pki_int/signer"].Name = "lab-ca" })
 }
 
-func TestRotationKeepsRootInSiteMount(t *testing.T) {
+func TestRotationChangesSiteRootMountLast(t *testing.T) {
 	switchIntermediate := func(f *rotationFixture) {
 		f.issuers["pki_int/signer"].Default = false
 		f.issuers["pki_int/next-signer"].Default = true
 	}
 	rotationCases{
-		"second stage": {want: startsIssuing, unwanted: "pki_root/config/issuers"},
-		"last stage":   {change: switchIntermediate, want: `"Root" and its key stay in pki_root`, unwanted: "pki_root/"},
-		"only a host's hand-written role": {want: startsIssuing, unwanted: "other clients", change: func(f *rotationFixture) {
+		"second stage":       {want: startsIssuing, unwanted: "pki_root/config/issuers"},
+		"last stage":         {change: switchIntermediate, want: "pki_root/config/issuers default=next\n"},
+		"the old root stays": {change: switchIntermediate, want: `"Root" and its key stay in pki_root`, unwanted: "delete pki_root/"},
+		"only a host's hand-written role": {want: "pki_root/config/issuers", unwanted: "other clients", change: func(f *rotationFixture) {
 			f.addHost(report.Report{})
 			f.addSiteRole("pki_int", "web.server", "default")
 		}},
