@@ -92,7 +92,7 @@ func (u *Uninstalled) restoreInPlace(hs *hostState) error {
 	})
 }
 
-// restoreDirOwnership undoes the migration from the v0.1 layout, which has created the directory anew.
+// restoreDirOwnership undoes the migration from the v0.1 layout, which re-created the directory.
 // Any other mode or owner comes from the site.
 func restoreDirOwnership(hs *hostState, dir *livedir.Dir) error {
 	if hs.original.Generation() == record.None {

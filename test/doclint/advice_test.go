@@ -47,7 +47,7 @@ func joinWords(args []ast.Expr) string {
 	var words []string
 	for _, arg := range args {
 		word := stringLiteral(arg)
-		if word == "" || strings.Contains(word, " ") { // a longer literal is a text of its own
+		if word == "" || strings.Contains(word, " ") { // a longer literal is a separate message
 			word = "…"
 		}
 		words = append(words, word)

@@ -57,7 +57,7 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 	return p, blocked
 }
 
-// describeBlock says when and why a host was blocked, as far as OpenBao has recorded that.
+// describeBlock returns the time and reason of a block, if OpenBao has recorded them.
 func describeBlock(h openbao.Host) string {
 	change := h.StateChange
 	if change == nil {

@@ -71,7 +71,7 @@ func (c *checker) checkMissingHosts() {
 }
 
 // explainUnlistedHosts corrects the advice for hosts that the fleet file does not list. "omen apply" leaves
-// such a host alone, and a host that is gone never checks in again.
+// such a host unchanged, and a host that is gone never checks in again.
 func (c *checker) explainUnlistedHosts() {
 	if c.File == nil {
 		return

@@ -24,7 +24,7 @@ const DirName = "replaced.d"
 // MaxSize is the size of the largest file that is copied, in bytes.
 const MaxSize = 4 << 20
 
-// latestCopies is how many copies of a file are kept besides the first. A service that owns its key
+// latestCopies is the number of copies of a file to keep besides the first. A service that owns its key
 // file could otherwise fill the disk.
 const latestCopies = 4
 

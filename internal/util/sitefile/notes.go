@@ -19,7 +19,7 @@ func Collect(ctx context.Context) (context.Context, *Notes) {
 	return context.WithValue(ctx, notesKey{}, notes), notes
 }
 
-// NotesOf returns the Notes of ctx, or nil if nobody collects them.
+// NotesOf returns the Notes of ctx, or nil if the caller does not collect notes.
 func NotesOf(ctx context.Context) *Notes {
 	notes, _ := ctx.Value(notesKey{}).(*Notes)
 	return notes

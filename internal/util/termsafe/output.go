@@ -11,7 +11,7 @@ import (
 // OutputPrefix begins each line of another program's output in [Error], after the indent.
 const OutputPrefix = "| "
 
-// An OutputError is what a failed program has printed. Its message is a single line, for logs and JSON.
+// An OutputError holds the output of a failed program. Its message is a single line, for logs and JSON.
 type OutputError struct{ Lines []string }
 
 func (e *OutputError) Error() string { return strings.Join(e.Lines, " ") }
