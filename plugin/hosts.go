@@ -182,6 +182,9 @@ func (b *backend) putHostUnchecked(ctx context.Context, tx *hostTx, name string,
 			return err
 		}
 	}
+	if prev == nil {
+		return saveNewHost(ctx, tx, name, *h)
+	}
 	return save(ctx, tx, hostPrefix+name, h)
 }
 
@@ -238,7 +241,10 @@ func (b *backend) removeHost(ctx context.Context, tx *hostTx, name string) error
 	if err != nil {
 		return err
 	}
-	if h == nil { // a login key can precede its host
+	if h == nil { // a requirement and a login key can precede their host
+		if err := tx.Delete(ctx, keylimeUnenrolledPrefix+name); err != nil {
+			return err
+		}
 		return tx.Delete(ctx, loginKeyPrefix+name)
 	}
 	if err := b.releaseIndexKeys(ctx, tx, name, h, nil, "deleted"); err != nil {

@@ -15,11 +15,12 @@ import (
 
 // Storage keys of the Keylime records. Only the login of an unattested host reads one of them, the clock.
 const (
-	keylimeHostPrefix    = "keylime/host/"    // host name → keylimestate.Record
-	keylimeRemovalPrefix = "keylime/removal/" // agent UUID → keylimestate.Binding
-	keylimePollKey       = "keylime/poll"
-	keylimeUnknownKey    = "keylime/unknown"
-	keylimeClockKey      = "keylime/clock"
+	keylimeHostPrefix       = "keylime/host/"       // host name → keylimestate.Record
+	keylimeRemovalPrefix    = "keylime/removal/"    // agent UUID → keylimestate.Binding
+	keylimeUnenrolledPrefix = "keylime/unenrolled/" // name without a host → keylimestate.Requirement
+	keylimePollKey          = "keylime/poll"
+	keylimeUnknownKey       = "keylime/unknown"
+	keylimeClockKey         = "keylime/clock"
 )
 
 // editKeylimeRecord applies change to the Keylime record of a host, creating the record if it does

@@ -64,6 +64,26 @@ func (b *backend) changeKeylimeSettings(ctx context.Context, storage logical.Sto
 	return b.changeHost(ctx, storage, name, func(s logical.Storage, _ *host) error { return editKeylimeRecord(ctx, s, name, change) })
 }
 
+// changeHost calls change in a transaction, and then stores the host's record. change must not
+// modify the fields that have an index.
+func (b *backend) changeHost(ctx context.Context, storage logical.Storage, name string, change func(logical.Storage, *host) error) (*logical.Response, error) {
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return responseForWrite(b.transact(ctx, storage, func(s logical.Storage) error {
+		h, err := load[host](ctx, s, hostPrefix+name)
+		if err != nil {
+			return err
+		}
+		if h == nil {
+			return userError("host does not exist")
+		}
+		if err := change(s, h); err != nil {
+			return err
+		}
+		return save(ctx, s, hostPrefix+name, h)
+	}))
+}
+
 const (
 	hostKeylimeSynopsis    = "Configure Keylime attestation for a host."
 	hostKeylimeDescription = `

@@ -47,6 +47,9 @@ func (b *backend) renameHost(ctx context.Context, req *logical.Request, d *frame
 		case existing != nil:
 			return userErrorf("host %s already exists", to)
 		}
+		if err := tx.Delete(ctx, keylimeUnenrolledPrefix+to); err != nil { // meant for a machine that never enrolled
+			return err
+		}
 		// Some storage has no transactions, so the new name gets the login key before the TPM.
 		if err := copyLoginKey(ctx, tx, from, to); err != nil {
 			return err

@@ -4,7 +4,6 @@ package plugin
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/openbao/openbao/sdk/v2/framework"
@@ -21,9 +20,9 @@ func (b *backend) pathHostRequirement() *framework.Path {
 		Pattern:      hostPrefix + framework.GenericNameRegex("name") + "/require-attestation",
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix, OperationSuffix: "host-attestation-requirement"},
 		Fields: map[string]*framework.FieldSchema{
-			"name":  {Type: framework.TypeString, Description: "Name of the host."},
+			"name":  {Type: framework.TypeString, Description: "Name of the host. The host need not exist yet."},
 			"limit": {Type: framework.TypeDurationSecond, Required: true, Description: "How long the host may be unattested before it is restricted, at most a year."},
-			"role":  {Type: framework.TypeString, Required: true, Description: "The only role that the host may log in with while it is restricted. It must be one of the host's roles."},
+			"role":  {Type: framework.TypeString, Required: true, Description: "The only role that the host may log in with while it is restricted."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation: newWriteOperation(b.writeRequirement, "Restrict the host if Keylime stops attesting it."),
@@ -40,50 +39,30 @@ func (b *backend) writeRequirement(ctx context.Context, req *logical.Request, d 
 	if wanted.Limit <= 0 || wanted.Limit > int64(maxRequirementLimit/time.Second) {
 		return responseForWrite(userError("limit must be between one second and a year"))
 	}
-	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {
-		if !slices.Contains(h.Roles, wanted.Role) {
-			return userError("role is not one of the host's roles")
-		}
-		record, err := load[keylimestate.Record](ctx, s, keylimeHostPrefix+name)
+	if err := validateHostName(name); err != nil {
+		return responseForWrite(err)
+	}
+	b.recordsMu.Lock()
+	defer b.recordsMu.Unlock()
+	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error {
+		missing, err := missingRoles(ctx, s, []string{wanted.Role})
 		if err != nil {
 			return err
 		}
-		if record == nil || record.Settings == nil {
-			return userErrorf("Omen does not add the host to Keylime: write host/%s/keylime first", name)
+		if len(missing) > 0 {
+			return userError("role does not exist")
 		}
-		if h.RequireAttestation == nil {
-			h.RequireAttestation = new(attestationRequirement)
+		if err := startAttestationClock(ctx, s, b.wallClock()); err != nil {
+			return err
 		}
-		h.RequireAttestation.Requirement = wanted
-		return startAttestationClock(ctx, s, b.wallClock())
-	})
+		return saveRequirement(ctx, s, name, wanted)
+	}))
 }
 
 func (b *backend) deleteRequirement(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
-	return b.changeHost(ctx, req.Storage, d.Get("name").(string), func(_ logical.Storage, h *host) error {
-		h.RequireAttestation = nil
-		return nil
-	})
-}
-
-// changeHost calls change in a transaction, and then stores the host's record. change must not
-// modify the fields that have an index.
-func (b *backend) changeHost(ctx context.Context, storage logical.Storage, name string, change func(logical.Storage, *host) error) (*logical.Response, error) {
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
-	return responseForWrite(b.transact(ctx, storage, func(s logical.Storage) error {
-		h, err := load[host](ctx, s, hostPrefix+name)
-		if err != nil {
-			return err
-		}
-		if h == nil {
-			return userError("host does not exist")
-		}
-		if err := change(s, h); err != nil {
-			return err
-		}
-		return save(ctx, s, hostPrefix+name, h)
-	}))
+	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error { return removeRequirement(ctx, s, d.Get("name").(string)) }))
 }
 
 const (
@@ -96,5 +75,7 @@ instead of the policies of the role and the host. Logins with other roles are re
 Only time in which polls of Keylime succeed counts. A new limit applies to the time that has
 already passed. Deleting the host's Keylime settings also deletes the requirement. To see the
 requirement, read the path keylime.
+
+A requirement for a name that has no host yet applies to the host that is enrolled under it.
 `
 )

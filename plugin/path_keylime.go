@@ -56,6 +56,7 @@ func (b *backend) pathKeylime() *framework.Path {
 					"removals":    {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
 					"quarantines": {Type: framework.TypeMap, Description: "The limit on automatic quarantines: remaining, counted and suspended_until. On the first page only."},
 					"clock":       {Type: framework.TypeMap, Description: "The clock of require-attestation: stopped, and then the numbers of unattested and of counted hosts, and up to ten names. On the first page only."},
+					"unenrolled":  {Type: framework.TypeMap, Description: "The requirements of up to 1000 names that have no host yet. On the first page only."},
 					"format":      {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
 					"next":        {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
 				}),
@@ -85,6 +86,9 @@ func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *fram
 			return nil, err
 		}
 		fleet.Quarantines = limiter.describe(b.wallClock())
+		if fleet.Unenrolled, err = listUnenrolledRequirements(ctx, b.cachedReader(req.Storage)); err != nil {
+			return nil, err
+		}
 	}
 	data := map[string]any{"poll": nil, "unknown": []any{}, "removals": []any{}, "next": ""}
 	text, err := json.Marshal(fleet)

@@ -106,6 +106,21 @@ func TestUnattestedHostIsRestrictedAfterLimit(t *testing.T) {
 	f.wantRestricted(0, false)
 }
 
+func TestRequirementCanPrecedeItsHost(t *testing.T) {
+	f := newRequirementFixture(t, 2)
+	f.require("web2", "10m")
+	if got := f.readKeylime(t).Unenrolled; got["web2"].Limit != 600 {
+		t.Errorf("before the enrolment: got %v", got)
+	}
+	f.tpms = append(f.tpms, f.newEnrolledTPM("web2"))
+	if got := f.readKeylime(t).Unenrolled; len(got) > 0 {
+		t.Errorf("after the enrolment: got %v", got)
+	}
+	f.wantRestricted(2, false)
+	f.pollFor(11)
+	f.wantRestricted(2, true)
+}
+
 func TestOnlyAttestationOrOperatorLiftsRestriction(t *testing.T) {
 	remove := func(path string) func(*requirementFixture) {
 		return func(f *requirementFixture) { f.mustRequest(logical.DeleteOperation, path, nil) }
@@ -277,9 +292,8 @@ func TestInvalidRequirementChangesNothing(t *testing.T) {
 	for _, tc := range []struct{ host, limit, role, want string }{
 		{"web0", "0", "allow-list", "limit must be"},
 		{"web0", "9000h", "allow-list", "limit must be"},
-		{"web0", "1h", "other", "not one of the host's roles"},
-		{"h2", "1h", "allow-list", "does not add the host to Keylime"},
-		{"nobody", "1h", "allow-list", "does not exist"},
+		{"web0", "1h", "other", "role does not exist"},
+		{"no.body", "1h", "allow-list", "invalid host name"},
 	} {
 		got := f.wantUserError(logical.UpdateOperation, "host/"+tc.host+"/require-attestation", map[string]any{"limit": tc.limit, "role": tc.role})
 		if !strings.Contains(got, tc.want) {

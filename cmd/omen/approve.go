@@ -51,6 +51,9 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 	}
 	plan, approval := admin.Approve(bao, c.Host, code)
 	bao.Fail(plan.Execute())
+	if h := file.Find(c.Host); h != nil && planner.RequiresAttestation(h) && bao.Err() == nil {
+		termsafe.Fprintf(s.stderr, "note: once %s has joined, run \"omen apply\" to add it to Keylime. It is restricted after %s without attestation\n", c.Host, fleet.FormatLifetime(h.AttestationLimit))
+	}
 	return showResultOrError(s, bao, approval, printApproval)
 }
 

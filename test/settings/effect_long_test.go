@@ -28,6 +28,8 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 		"trust with an unconstrained root": testTrustAnyName,
 		"login_key without SSH":            testLoginKeyWithoutSSH,
 		"login_key through a host's life":  testLoginKeyThroughHostsLife,
+		"login_key with a new TPM":         testNewTPMWaitsForLoginKey,
+		"require_attestation by approval":  testRequirementPrecedesApprovedHost,
 		"ttl in agent.toml":                testAgentTTLOverridesFleet,
 		"ttl with names in agent.toml":     testTTLWithExplicitCommonName,
 		"ttl of a manually created role":   testManualRole,

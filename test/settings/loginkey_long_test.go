@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/shared/loginkey"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 func (h *host) loginKeyLine() string {
@@ -79,4 +80,32 @@ func testLoginKeyThroughHostsLife(f *fixture) {
 	successor.wantOnlyRootAdmitted()
 	f.apply(renamed(successor), "--prune")
 	successor.loginAsKeylime(0)
+}
+
+func testNewTPMWaitsForLoginKey(f *fixture) {
+	f.initialize()
+	old, next := f.newHost(), f.newHost()
+	f.apply(old.fleetTable() + next.fleetTable())
+	f.runAsOperator(0, "omen remove --yes "+next.Name+" && omen unban --yes "+next.Name)
+	table := old.fleetTable() + fmt.Sprintf("address = %q\ntpm = %q\nlogin_key = true\n", next.IP, next.tpmID())
+
+	f.writeFleet(table + "ssh = 'root@" + next.IP + ":1'\n")
+	f.runAsOperator(exitOther, "omen apply --yes")
+	old.run(exitRefused, "omen-agent login")
+	next.loginAsKeylime(exitRefused)
+
+	f.apply(table)
+	next.wantOnlyRootAdmitted()
+}
+
+func testRequirementPrecedesApprovedHost(f *fixture) {
+	f.initialize("--keylime", "--domain", testnet.Domain)
+	h := f.newStockHost("agent")
+	_, table := f.newKeylimeServer()
+	table += fmt.Sprintf("[host.%s]\naddress = %q\nagent = %q\n", h.Name, h.IP, h.FQDN())
+	_, command, _ := strings.Cut(f.apply(table+"ssh = false\nattest = true\nrequire_attestation = true\n"), "To print that command, run: ")
+	command, _, _ = strings.Cut(command, "\n")
+	f.runAsOperator(0, fmt.Sprintf("echo %s | omen approve %s", attest.TPMID(h.tpmID()).Code(), h.Name))
+	h.run(0, strings.TrimSpace(f.runAsOperator(0, command+" 2>/dev/null"))+" --no-wait")
+	f.wantContains(f.runAsOperator(0, "bao read -format=json -field=hosts auth/tpm/keylime"), `"limit"`)
 }

@@ -62,7 +62,7 @@ func (p *hostPlanner) decideGrants() grantPlan {
 			p.warnAboutAccess(`still has permission to %s. To remove it, run "omen apply --prune"`, describeGrant(e))
 		}
 	}
-	return grants
+	return p.postponeGainedGrants(grants)
 }
 
 // shouldRemove reports whether to remove a setting that the host has but the file does not list.

@@ -35,8 +35,7 @@ func (c *comparison) checkKeylimeSupport() {
 	}
 }
 
-// planKeylime plans the host's Keylime records. A server is exempt from quarantine before it is attested,
-// and the auth method accepts a requirement only for a host with settings.
+// planKeylime plans the host's Keylime records. A server is exempt from quarantine before it is attested.
 func (p *hostPlanner) planKeylime(v visit, grants grantPlan) {
 	stored := p.observed.Keylime.Record(p.name)
 	p.warnAboutMTLS(p.host, p.record, stored)
@@ -45,7 +44,7 @@ func (p *hostPlanner) planKeylime(v visit, grants grantPlan) {
 	p.planServerMark(v, stored)
 	p.planAttestation(v, stored)
 	p.planEndOfPolling()
-	p.planRequirement(v)
+	p.planRequirement()
 }
 
 // getsRecord reports whether OpenBao has a record of the host in the phase Attest.
@@ -115,6 +114,9 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 	isResetRequested := p.isNamed && needsReset(stored)
 	switch {
 	case previous == nil:
+		if RequiresAttestation(p.host) {
+			step.IfNotDone = "Omen has not added " + p.host.Name + " to Keylime. With require_attestation in effect, it is restricted after " + fleet.FormatLifetime(p.host.AttestationLimit)
+		}
 		step.announce(aboutRecords, "attest with Keylime%s", keylimestatus.PolicySuffix(p.host.Policy))
 		if slices.ContainsFunc(p.candidateAgents(p.host, stored), func(a keylimestate.Agent) bool { return a.Added }) {
 			step.announce(aboutRecords, "keep the policies that the Keylime agent was added with")

@@ -80,7 +80,7 @@ func (p *hostPlanner) summarize(v visit, roles *rolePlan) *HostDiff {
 	if p.isNewMachine() && p.hasRecordBeforeJoin() {
 		d.TPM = p.host.TPM
 	}
-	if v.connects {
+	if v.connects || v.readsLoginKey {
 		d.SSH = p.host.SSH.String()
 		d.Local = p.options.IsLocal != nil && p.options.IsLocal(p.host.SSH)
 		d.runtimePolicies = p.runtimePolicies()

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/loginkey"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 const (
@@ -47,6 +48,28 @@ func TestPlanOfLoginKey(t *testing.T) {
 		"false report":          {lines: keyListed, change: withOldAgent, want: writes, unwanted: readsKey},
 		"false report, no SSH":  {lines: keyListed + noSSH, change: withOldAgent, want: writes},
 	}.run(t, func(in *planInput) { in.record.Report.LoginKeys = true })
+}
+
+func TestGainsWaitForLoginKey(t *testing.T) {
+	const noKey, secret = keyOn + "ssh = false\n", "secrets = [\"db\"]\n"
+	newTPM := "tpm = \"" + strings.Repeat("c", 64) + "\"\n"
+	withQuarantine := func(in *planInput) { in.record.State = "quarantined" }
+	withFalseRoots := func(in *planInput) {
+		in.PKI.Root = string(testca.New(t, "root").RootPEM)
+		in.CAChains["pki_int"] = in.PKI.Roots()
+		in.record.Report.Roots = []string{strings.Repeat("a", 64)}
+	}
+	planCases{
+		"secret":              {lines: noKey + secret, want: "not in effect", unwanted: "kv/data"},
+		"secret, key stored":  {lines: noKey + secret, change: withLoginKey, want: "kv/data"},
+		"secret, quarantined": {lines: keyOn + secret, change: withQuarantine, want: noEffect},
+		"certificate":         {lines: noKey + "redis = \"r.example.test\"\n", want: "not in effect", unwanted: "a.redis"},
+		"Keylime agent":       {lines: noKey + "agent = \"k.example.test\"\n", want: "sign/a.agent"},
+		"lost policy":         {lines: noKey, change: func(in *planInput) { clear(in.Policies) }, want: "not in effect", unwanted: "/sign/"},
+		"new TPM":             {lines: noKey + newTPM, want: "roles=\nbao write auth/tpm/host/a/replace", unwanted: "roles=omen"},
+		"new TPM over SSH":    {lines: keyOn + newTPM, want: "roles=omen"},
+		"false roots":         {lines: keyOn + secret, change: withFalseRoots, want: readsKey, unwanted: "join=true"},
+	}.run(t)
 }
 
 func TestPackageCannotLockHostOut(t *testing.T) {

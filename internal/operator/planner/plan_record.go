@@ -17,10 +17,20 @@ func (p *hostPlanner) planTPMReplacement() {
 		return
 	}
 	previous := "the previous TPM " + ShortTPMID(p.record.TPMIDs[0])
-	step := p.addStep(Withdraw, "ban "+previous, openbao.Write(p.observed.hostPath(p.name)+"/replace", openbao.Fields{"tpm_ids": string(p.host.TPM)}))
+	step := p.addStep(Withdraw, "ban "+previous)
+	if p.suspendsLogins() {
+		otherRoles := lists.Subtract(p.record.Roles, p.observed.Role)
+		step.Requests = []openbao.Change{openbao.Write(p.observed.hostPath(p.name), openbao.Fields{"roles": strings.Join(otherRoles, ",")})}
+		step.announce(aboutAccess, "refuse the new TPM until its login_key and require_attestation, where set, are in effect")
+	}
+	step.Requests = append(step.Requests, openbao.Write(p.observed.hostPath(p.name)+"/replace", openbao.Fields{"tpm_ids": string(p.host.TPM)}))
 	step.Effects = []string{previous + " is banned"}
 	step.announce(aboutAccess, "%s", step.Sentence)
 }
+
+// suspendsLogins reports whether the host loses its login role until the phase Grant. The request that bans the
+// previous TPM also admits the new TPM, which would gain all that the host has.
+func (p *hostPlanner) suspendsLogins() bool { return hasNewTPM(p.host, p.record) && p.lacksCondition() }
 
 // hasNewTPM reports whether the host is enrolled and the file assigns it a TPM that is not in its
 // record.
@@ -57,7 +67,8 @@ func (p *hostPlanner) planLoginRoles() {
 	if others := lists.Subtract(p.record.Roles, role); len(others) > 0 {
 		p.warnAboutAccess("can also log in with the role %s, which stays unchanged", strings.Join(others, ", "))
 	}
-	if !slices.Contains(p.record.Roles, role) {
+	lacksRole := p.suspendsLogins() || !slices.Contains(p.record.Roles, role)
+	if lacksRole && !p.postponesGains() {
 		request := openbao.Write(p.observed.hostPath(p.host.Name), openbao.Fields{"roles": lists.Union(p.record.Roles, role)})
 		p.addAnnouncedStep(Grant, "allow logins with the role "+role, request)
 	}

@@ -26,9 +26,9 @@ func UnattestedPolicy(f openbao.Fleet, accessor string) string {
 }
 
 // planRequirement compares a host's require_attestation with its requirement in OpenBao.
-func (p *hostPlanner) planRequirement(v visit) {
+func (p *hostPlanner) planRequirement() {
 	h := p.host
-	stored := p.observed.Keylime.Requirement(p.name)
+	stored := p.storedRequirement()
 	exemption := h.ExemptionFromRequirement()
 	if h.RequireAttestation == fleet.On && exemption != "" {
 		p.warnf("%s is exempt from require_attestation, because %s", h.Name, exemption)
@@ -36,13 +36,20 @@ func (p *hostPlanner) planRequirement(v visit) {
 	switch {
 	case RequiresAttestation(h):
 		p.checkRequirement(h, p.record.LastReport())
-		p.planNewRequirement(v, stored)
+		p.planNewRequirement(stored)
 	case stored == nil:
 	case p.endsRequirement():
 		p.planEndOfRequirement(stored)
 	default:
 		p.warnf(`%s still requires attestation. To stop that, set require_attestation = false or run "omen apply --prune"`, h.Name)
 	}
+}
+
+func (p *hostPlanner) storedRequirement() *keylimestate.RequirementStatus {
+	if stored, ok := p.observed.Keylime.Unenrolled[p.name]; ok && p.isNew {
+		return &keylimestate.RequirementStatus{Requirement: stored}
+	}
+	return p.observed.Keylime.Requirement(p.name)
 }
 
 // RequiresAttestation reports whether the file sets require_attestation for a host that is not exempt.
@@ -59,6 +66,8 @@ func (p *hostPlanner) endsRequirement() bool {
 		return true
 	case h.ExemptionFromRequirement() != "":
 		return true
+	case p.isNew: // a new host inherits nothing
+		return true
 	}
 	return p.options.Prune
 }
@@ -72,18 +81,13 @@ func (p *hostPlanner) planEndOfRequirement(stored *keylimestate.RequirementStatu
 	}
 }
 
-func (p *hostPlanner) planNewRequirement(v visit, stored *keylimestate.RequirementStatus) {
+// planNewRequirement stores the requirement early, so that a host can neither gain anything without it, nor
+// avoid it by failing over SSH.
+func (p *hostPlanner) planNewRequirement(stored *keylimestate.RequirementStatus) {
 	h := p.host
-	if !p.getsRecord(v) {
-		return // planAttestation has warned that the host must join first
-	}
 	wanted := keylimestate.Requirement{Limit: int64(h.AttestationLimit.Seconds()), Role: p.observed.Role}
-	step := p.addStep(Attest, "require attestation")
-	// A host must not be able to avoid the requirement by failing over SSH.
-	if p.observed.Keylime.Record(p.name).Settings != nil && slices.Contains(p.record.Roles, wanted.Role) {
-		step.Phase = Withdraw
-		step.Effects = []string{"attestation is required"}
-	}
+	step := p.addStep(Withdraw, "require attestation")
+	step.Effects = []string{"attestation is required"}
 	if text := UnattestedPolicy(p.observed.Fleet, p.observed.Accessor); strings.TrimSpace(text) != strings.TrimSpace(p.observed.UnattestedPolicy) {
 		step.Requests = append(step.Requests, openbao.Write(openbao.PolicyPath(keylimestate.UnattestedPolicy), openbao.Fields{"policy": text}))
 		if stored != nil {
@@ -99,7 +103,7 @@ func (p *hostPlanner) planNewRequirement(v visit, stored *keylimestate.Requireme
 	} else if !step.HasWork() {
 		return
 	}
-	path := keylimestate.RequirementPath(p.observed.AuthPath, p.nameDuring(step.Phase))
+	path := keylimestate.RequirementPath(p.observed.AuthPath, p.name)
 	step.Requests = append(step.Requests, openbao.Write(path, openbao.Fields{"limit": wanted.Limit, "role": wanted.Role}))
 }
 

@@ -42,6 +42,10 @@ func (p *hostPlanner) planRoles() *rolePlan {
 	roles := &rolePlan{names: map[string][]string{}, successors: map[string]string{}}
 	for _, cert := range p.desiredCertificates(p.host) {
 		cert.Names = p.postponeWildcards(cert)
+		cert.Names = p.postponeGainedNames(cert)
+		if p.postponesGains() && len(cert.Names) == 0 {
+			continue
+		}
 		path := p.observed.rolePath(cert)
 		roles.keptPaths = append(roles.keptPaths, path)
 		if role := p.observed.Roles[path]; role != nil {
@@ -51,6 +55,9 @@ func (p *hostPlanner) planRoles() *rolePlan {
 		}
 	}
 	unlisted := lists.Subtract(p.managedRoles[p.host.Name], roles.keptPaths...)
+	if p.postponesGains() && p.keepsUnlistedNames() { // the policy would grant a role that stays
+		unlisted = lists.Filter(unlisted, p.maySign)
+	}
 	slices.Sort(unlisted)
 	for _, path := range unlisted {
 		p.planUnlistedRole(roles, p.observed.Roles[path])

@@ -23,20 +23,22 @@ type visit struct {
 	repairs    []string // those of renewals whose services have failed
 	removals   []string // profiles whose certificates the join removes
 
-	readsLoginKey bool
+	readsLoginKey bool // may be true without connects, if omen does nothing else on the host
 }
 
 // decideVisit decides whether omen connects to the host, and whether the host then joins, renews or
 // upgrades omen-agent.
 func (p *hostPlanner) decideVisit(roles *rolePlan, boot *BootPlan, drift *driftCollector) visit {
 	v := visit{negatedArgs: drift.negatedArgs}
-	if p.record.HasLoggedIn() {
+	if p.record.HasLoggedIn() && !p.postponesGains() {
 		v.rejoin = p.gainsProgram(p.host, p.name) || switchesToUncertifiedTPM(p.host, p.record)
 	}
 	mayConnect := !drift.needsTrustRoot && p.usesSSH()
 	upgrade := p.withoutLockout(p.decideUpgrade())
 	p.recordVersionDrift(upgrade, mayConnect)
 	if !mayConnect {
+		v.readsLoginKey = p.usesSSH() && p.readsLoginKey() // whatever the host has reported
+		v.isRequired = v.readsLoginKey
 		return v
 	}
 	v.upgrade = upgrade

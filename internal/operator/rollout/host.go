@@ -131,9 +131,11 @@ func (a *applier) checkKeylimeServers(h *fleet.Host, d *planner.HostDiff) error 
 func (a *applier) applyHost(bao *openbao.Client, d *planner.HostDiff, r *Result) error {
 	h := a.Fleet.Find(d.Host)
 	if a.holdBack(d, r) {
+		a.tryLoginKey(bao, d, r)
 		return nil
 	}
 	if err := a.checkKeylimeServers(h, d); err != nil {
+		a.tryLoginKey(bao, d, r)
 		return err
 	}
 	if err := a.runLateSteps(bao, d, r); err != nil {

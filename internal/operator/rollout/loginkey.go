@@ -47,6 +47,19 @@ func (a *applier) recordLoginKey(bao *openbao.Client, h *fleet.Host, d *planner.
 	return nil
 }
 
+// tryLoginKey records the key of a host whose other steps have to wait. The reason to wait may come from a
+// report, which the intruder whom the key shuts out can write.
+func (a *applier) tryLoginKey(bao *openbao.Client, d *planner.HostDiff, r *Result) {
+	for _, step := range d.Steps {
+		if step.Action != planner.RecordLoginKey {
+			continue
+		}
+		if err := a.runStep(bao, d, step, r); err != nil {
+			r.Notes = append(r.Notes, "cannot record the login key: "+err.Error())
+		}
+	}
+}
+
 // claimLoginKey returns the host that a key belongs to, which is host unless another has had the key first.
 func (a *applier) claimLoginKey(host string, key loginkey.Public) (owner string) {
 	for name, record := range a.observed.Hosts {

@@ -4,6 +4,7 @@ package rollout
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/openbao"
@@ -63,7 +64,19 @@ func (a *applier) runStep(bao *openbao.Client, d *planner.HostDiff, step *planne
 	if openbao.IsResponseError(err) && r.TPM != "" && strings.Contains(err.Error(), "tombstone/"+string(r.TPM)) {
 		return errhint.Errorf("this TPM is banned. Only if you know why, and trust the machine, lift the ban: "+termsafe.Command("omen", "unban", string(r.TPM)), "%w", err)
 	}
+	if len(left) > 0 && needsNewerPlugin(left[0], err) {
+		return errhint.Errorf(`require_attestation needs a newer plugin for this host. Install its package on every node, then run "omen init"`, "%w", err)
+	}
 	return err
+}
+
+// needsNewerPlugin recognizes the errors of a plugin that stores a requirement only after the host's join.
+func needsNewerPlugin(failed openbao.Change, err error) bool {
+	if !openbao.IsResponseError(err) || !strings.HasSuffix(failed.Path, "/require-attestation") {
+		return false
+	}
+	messages := []string{"host does not exist", "role is not one of the host's roles", "/keylime first"}
+	return slices.ContainsFunc(messages, func(message string) bool { return strings.Contains(err.Error(), message) })
 }
 
 func (a *applier) runAction(bao *openbao.Client, d *planner.HostDiff, action planner.Action, r *Result) error {

@@ -150,6 +150,8 @@ type Fleet struct {
 
 	// Clock is nil if the auth method is too old to keep violations and to restrict hosts.
 	Clock *ClockStatus `json:"clock,omitempty"`
+
+	Unenrolled map[string]Requirement `json:"unenrolled,omitempty"` // keyed by names that have no host yet
 }
 
 // QuarantineLimit is the state of the hourly limit on automatic quarantines.

@@ -53,6 +53,7 @@ type file struct {
 	secrets    []string
 	ttl        string
 	tpm        string
+	loginKey   string
 }
 
 // These slots of file.choices have names as their alternatives. The others have lines of TOML.
@@ -186,6 +187,9 @@ func (f file) renderSettings() []string {
 	}
 	if f.ttl != "" {
 		lines = append(lines, "ttl = '"+f.ttl+"'")
+	}
+	if f.loginKey != "" {
+		lines = append(lines, "login_key = "+f.loginKey)
 	}
 	if f.tpm != "" {
 		lines = append(lines, "tpm = '"+f.tpm+"'")

@@ -63,6 +63,7 @@ const SlowSeedFactor = 3
 func LongSequence(seed uint64) []Step {
 	steps := append(ShortSequence(), []Step{
 		{"unreachable-host", (*run).cutOffHost},
+		{"gains-before-login-key", (*run).gainBeforeLoginKey},
 		{"mistyped-tpm", (*run).mistypeTPM},
 		{"name-to-other-host", (*run).moveNameToOtherHost},
 		{"name-to-other-certificate", (*run).moveNameWithinHost},

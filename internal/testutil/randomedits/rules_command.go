@@ -20,6 +20,7 @@ func commandRules() []rule[*command] {
 		{"a problem", (*run).checkFailureHasCause},
 		{"apply succeeded", (*run).checkApplySucceeded},
 		{"blocked", (*run).checkBlocked},
+		{"login_key", (*run).checkGains},
 		{"reload", (*run).checkNotRestarted},
 		{"revoked", (*run).checkRevoked},
 		{"revoked", (*run).checkOthersNotRevoked},

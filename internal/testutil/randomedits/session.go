@@ -28,8 +28,17 @@ const tokenHeader = "/run/observer-token"
 
 // logIn returns a session, or the rule by which OpenBao has refused the host. The host's omen-agent
 // logs in, so the plugin sees the same attestation key and counters as in a renewal.
-func (r *run) logIn(h *host) (s session, refusal string) {
-	output, ok := h.Shell("umask 077; { printf 'X-Vault-Token: '; timeout 60 omen-agent login --print; } >" + tokenHeader)
+func (r *run) logIn(h *host) (s session, refusal string) { return r.logInWith(h, loginCommand) }
+
+const loginCommand = "omen-agent login --print"
+
+// logInWithoutKey is like logIn, for a process that can use the TPM, but cannot read the login key.
+func (r *run) logInWithoutKey(h *host) (s session, refusal string) {
+	return r.logInWith(h, `unshare --mount sh -ec '[ ! -e $0 ] || mount --bind /dev/null $0; `+loginCommand+`' /etc/omen-agent/login.key`)
+}
+
+func (r *run) logInWith(h *host, command string) (s session, refusal string) {
+	output, ok := h.Shell("umask 077; { printf 'X-Vault-Token: '; timeout 60 " + command + "; } >" + tokenHeader)
 	if ok {
 		return session{r, h}, ""
 	}

@@ -49,3 +49,18 @@ func (r *run) pruneService() {
 	r.mayFollowHints()
 	r.converge(next)
 }
+
+// gainBeforeLoginKey adds names and secrets together with a login key, which Omen cannot read at first.
+func (r *run) gainBeforeLoginKey() {
+	original := r.file
+	r.hosts[0].isFaulty = true
+	gains := original.withExtras()
+	gains.loginKey = "true"
+	r.wantOutput(r.apply(gains, "--no-ssh"), "until its login key is recorded")
+	cutOff := gains
+	cutOff.isUnreachable[0] = true
+	r.apply(cutOff)
+	r.addSites(gains)
+	r.wantOutput(r.apply(gains), "logins now need the login key")
+	r.converge(original)
+}
