@@ -6,8 +6,6 @@ package quickstart
 
 import (
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -55,10 +53,7 @@ func TestPushHostNeedsAttestation(t *testing.T) {
 
 func TestReleasedAgentRecoversFromRestriction(t *testing.T) {
 	s := newRequiringSite(t, pullFleet, debian.KeylimeAgentService)
-	build := exec.CommandContext(t.Context(), filepath.Join(s.tools.Module, "test/setup/released-packages.sh"), releases.Preview2)
-	packages := must.Get(filepath.Glob(strings.TrimSpace(string(must.Get(build.Output())(t))) + "/omen-agent_*.deb"))(t)
-	must.OK(t, exec.CommandContext(t.Context(), "cp", packages[0], filepath.Join(s.node.RootDir(), "root/released.deb")).Run())
-	s.node.mustRun("dpkg --install released.deb")
+	s.installRelease(s.node.debianHost, releases.Preview2, "omen-agent")
 
 	s.node.mustRun("systemctl stop " + s.unit)
 	s.waitForRestriction(true)

@@ -46,7 +46,7 @@ func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.C
 			r.agent.recordRestriction(r.session)
 		}
 		if err == nil {
-			r.agent.recordLoginKeyState(r.session)
+			r.agent.recordLoginKeyState(ctx, r.session)
 		}
 		r.tpmID = r.prover.TPMID()
 		step.ErrorOf(err).TPMID = r.tpmID

@@ -122,17 +122,16 @@ func (a *Agent) nextReport(ctx context.Context) (r *report.Report) {
 	return r
 }
 
-// Report probes the services, logs in, and sends a report even if it has not changed.
+// Report logs in, probes the services, and sends a report even if it has not changed.
 func (a *Agent) Report(ctx context.Context) (*report.Report, error) {
-	s := a.State()
-	observed := a.observe(ctx, s, probeAndRecord)
-	a.inspectTPM(ctx, s)
 	session, _, err := a.TryLogin(ctx)
 	a.recordCheckIn(ctx, err)
+	s := a.State() // includes what the login has shown
+	observed := a.observe(ctx, s, probeAndRecord)
+	a.inspectTPM(ctx, s)
 	if err != nil {
 		return nil, err
 	}
-	a.refreshLoginKeyAlarm(s)
 	s.assess(observed)
 	r := a.buildReport(s)
 	return r, step.Wrap(StepLogin, "", a.sendReport(ctx, session, r))

@@ -28,6 +28,8 @@ type facts struct {
 	rootErr  error                   // why the record of the storage root key is unusable
 	copyErrs map[string]error        // why the sealed copy of a secret is unusable, keyed by its name
 	local    []Alarm                 // from [Agent.LocalChecks]
+
+	confinement *Confinement
 }
 
 // Health returns the Status with all alarms. It probes the services, but changes nothing and does not
@@ -67,6 +69,7 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 		f.observeUnit(ctx, c.Name, UnitOf(c.Config), c.Config.Service.Unit == "")
 	}
 	a.observeSecrets(ctx, f)
+	f.confinement = a.Confinement(ctx, s)
 	if a.LocalChecks != nil {
 		f.local = a.LocalChecks(ctx, s)
 	}

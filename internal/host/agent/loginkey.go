@@ -9,8 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
@@ -46,11 +44,12 @@ func (a *Agent) sendLogin(ctx context.Context, node bao.Node, login attest.Login
 	return session, err
 }
 
-// recordLoginKeyState saves whether OpenBao has required the login key for a session.
-func (a *Agent) recordLoginKeyState(session *bao.Session) {
+// recordLoginKeyState saves whether OpenBao has required the login key for a session, and updates the pins.
+func (a *Agent) recordLoginKeyState(ctx context.Context, session *bao.Session) {
 	if a.tpm.LookOnly {
 		return
 	}
+	a.updatePins(ctx, session.Metadata[loginkey.Metadata])
 	previous := a.loadState().LoginKey
 	state := ""
 	switch reported := session.Metadata[loginkey.Metadata]; {
@@ -75,17 +74,5 @@ func (a *Agent) raiseLoginKeyAlarms(s *State) {
 		if _, err := os.Stat(a.loginKeyFile()); !errors.Is(err, fs.ErrNotExist) {
 			s.raise(AlarmLoginKey, alarm.Warning, "", `OpenBao no longer requires this host's login key; ask an operator to run "omen status"`)
 		}
-	}
-}
-
-// refreshLoginKeyAlarm adds what a login has shown since s was read.
-func (a *Agent) refreshLoginKeyAlarm(s *State) {
-	if current := a.loadState().LoginKey; current != s.saved.LoginKey {
-		s.saved.LoginKey = current
-		s.Alarms = slices.DeleteFunc(s.Alarms, func(entry Alarm) bool {
-			isAboutFile := entry.Kind == AlarmSetup && strings.Contains(entry.Reason, loginkeyfile.Path)
-			return isAboutFile || entry.Kind == AlarmLoginKey
-		})
-		a.raiseLoginKeyAlarms(s)
 	}
 }

@@ -101,6 +101,9 @@ func (a *Agent) buildReport(s *State) *report.Report {
 			r.Alarms = append(r.Alarms, report.Alarm{Kind: string(entry.Kind), Level: entry.Level.String(), Since: a.alarmSince(s, entry.Kind)})
 		}
 	}
+	for _, kind := range s.notes {
+		r.Alarms = append(r.Alarms, report.Alarm{Kind: kind, Level: alarm.Info.String(), Since: a.alarmSince(s, AlarmKind(kind))})
+	}
 	a.addLocalRoots(r)
 	a.addSettings(r)
 	return r

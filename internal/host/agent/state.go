@@ -40,6 +40,7 @@ type State struct {
 
 	saved       *stateFile
 	history     history
+	notes       []string            // kinds; see [State.note]
 	systemTrust *systemtrust.Status // nil on a host that does not use the system trust store
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/keylimepins"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
@@ -95,6 +96,11 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		err = nil // callers interpret ErrNotInstalled as "nothing is left"
 	}
 	err = errors.Join(err, otherErrs)
+	if err == nil || errors.Is(err, install.ErrNotInstalled) {
+		if err := keylimepins.Remove(ctx, a.root()); err != nil {
+			combined.Warnings = append(combined.Warnings, "cannot remove the pinned settings of the Keylime agent: "+err.Error())
+		}
+	}
 	metricsFiles := a.Outputs().WrittenFiles
 	setMapEntry(&metricsFiles, a.config.Metrics.Textfile, "")
 	for file := range metricsFiles {

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -48,7 +49,27 @@ func keylimeAgentChecks() []Check {
 			Description: "The Keylime agent has a unique UUID and still has its `agent_data.json`, and its log shows no refusal by the registrar.",
 			Hint:        install.ReregisterHint,
 		},
+		{
+			Name: "keylime-agent-pins", Area: AreaService, needsRoot: true, run: checkPins,
+			Description: "With a login key, the Keylime agent's unit pins the settings that the Keylime agent obeys as root.",
+			Hint:        agent.PinsHint,
+		},
 	}
+}
+
+func checkPins(ctx context.Context, env *checkEnv) []Result {
+	confinement := env.agent.Confinement(ctx, env.state())
+	if confinement == nil {
+		return notApplicable("this host has no login key, or no Keylime agent")
+	}
+	var results []Result
+	if confinement.Err != nil {
+		results = warningResult("", "", "the login key does not confine the Keylime agent: %v", confinement.Err)
+	}
+	for _, description := range confinement.Overridden {
+		results = append(results, warningResult("", "", "%s", description)...)
+	}
+	return resultsOr(results, okResult("", "Keylime's configuration cannot make the Keylime agent act as root"))
 }
 
 func checkKeylimeUnits(ctx context.Context, env *checkEnv) []Result {
@@ -78,29 +99,29 @@ func checkKeylimeUnitEnabled(unit service.State) []Result {
 func withKeylimeAgent(check func(*checkEnv, *install.AgentSurvey) []Result) func(context.Context, *checkEnv) []Result {
 	return func(ctx context.Context, env *checkEnv) []Result {
 		for _, set := range env.certificateSets() {
-			agent, err := set.SurveyAgent(ctx)
+			survey, err := set.SurveyAgent(ctx)
 			// Skip the check on an error, which the "keylime-settings" check or the service checks
 			// already report.
 			if err != nil {
 				return notApplicable("not checked: %v", err)
 			}
-			if agent != nil {
-				return check(env, agent)
+			if survey != nil {
+				return check(env, survey)
 			}
 		}
 		return notApplicable("the Keylime agent is not configured")
 	}
 }
 
-func checkAgentAddresses(env *checkEnv, agent *install.AgentSurvey) []Result {
+func checkAgentAddresses(env *checkEnv, survey *install.AgentSurvey) []Result {
 	var results []Result
-	registrar := agent.Settings.Get("registrar_ip", defaultAgentAddress)
+	registrar := survey.Settings.Get("registrar_ip", defaultAgentAddress)
 	hasLocalRegistrar := env.hasProfile(keylime.Registrar)
 	if isLoopback(registrar) && !hasLocalRegistrar {
-		results = checkLocalServer("registrar_ip", registrar, "registrar", agent.Settings.Get("registrar_port", "8890"))
+		results = checkLocalServer("registrar_ip", registrar, "registrar", survey.Settings.Get("registrar_port", "8890"))
 	}
-	if agent.Push {
-		verifierURL := agent.Settings.Get("verifier_url", defaultVerifierURL)
+	if survey.Push {
+		verifierURL := survey.Settings.Get("verifier_url", defaultVerifierURL)
 		verifier, err := url.Parse(verifierURL)
 		switch {
 		case err != nil || verifier.Hostname() == "":
@@ -115,7 +136,7 @@ func checkAgentAddresses(env *checkEnv, agent *install.AgentSurvey) []Result {
 			keys = append(keys, "contact_ip")
 		}
 		for _, key := range keys {
-			if value := agent.Settings.Get(key, defaultAgentAddress); isLoopback(value) {
+			if value := survey.Settings.Get(key, defaultAgentAddress); isLoopback(value) {
 				results = append(results, warningResult(key, "", "is set to %q, which a verifier on another host cannot reach (the registrar is %q)", value, registrar)...)
 			}
 		}
@@ -146,13 +167,13 @@ func (env *checkEnv) hasProfile(profile string) bool {
 	return slices.ContainsFunc(env.config.Certificates, func(c config.Certificate) bool { return c.Profile == profile })
 }
 
-func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
+func checkAgentIdentity(env *checkEnv, survey *install.AgentSurvey) []Result {
 	var results []Result
-	if agent.Rejected != nil {
-		results = problemResult("", "", "%v", agent.Rejected)
+	if survey.Rejected != nil {
+		results = problemResult("", "", "%v", survey.Rejected)
 	}
-	if agent.Running {
-		file := agentDataPath(agent.Settings)
+	if survey.Running {
+		file := agentDataPath(survey.Settings)
 		_, err := os.Stat(env.hostPath(file))
 		if errors.Is(err, fs.ErrNotExist) {
 			results = append(results, warningResult(file, "restore the file from a backup, because "+install.ReregisterHint,
@@ -161,14 +182,14 @@ func checkAgentIdentity(env *checkEnv, agent *install.AgentSurvey) []Result {
 			results = append(results, unreadableResult(file, err)...)
 		}
 	}
-	uuid := agent.Settings.Get("uuid", defaultAgentUUID)
-	if agent.Rejected != nil && uuid == defaultAgentUUID {
+	uuid := survey.Settings.Get("uuid", defaultAgentUUID)
+	if survey.Rejected != nil && uuid == defaultAgentUUID {
 		results = append(results, warningResult("uuid", "",
 			"is set to Keylime's default, %s, which only one host can register with", defaultAgentUUID)...)
 	}
 	results = resultsOr(results, okResult("", "its UUID is %q", uuid))
-	if agent.LogErr != nil && !errors.Is(agent.LogErr, fs.ErrNotExist) { // an agent that has never run has no log
-		results = append(results, notApplicable("not checked whether the registrar has accepted the Keylime agent: %v", agent.LogErr)...)
+	if survey.LogErr != nil && !errors.Is(survey.LogErr, fs.ErrNotExist) { // an agent that has never run has no log
+		results = append(results, notApplicable("not checked whether the registrar has accepted the Keylime agent: %v", survey.LogErr)...)
 	}
 	return results
 }

@@ -193,6 +193,8 @@ func (c *checker) checkAlarms(h *host) {
 	for _, a := range h.Report.Alarms {
 		before := len(c.findings)
 		switch {
+		case hostNotes[a.Kind] != "":
+			c.addHostNote(h, a.Kind)
 		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
 		case h.IsRestricted() && followsFromRestriction(a.Kind):
 		case a.Kind == alarm.KindLoginKey: // see checkLoginKey

@@ -16,3 +16,9 @@ const (
 	KindLoginKey    = "login-key"   // OpenBao has stopped requiring the login key
 	KindRestriction = "restriction" // OpenBao restricts a host because Keylime does not attest it
 )
+
+// The kinds of note, which describe something that may be intended. A report lists a note as an alarm of the
+// level [Info], which every plugin stores, and which an older omen ignores. On the host, a note is no alarm.
+const (
+	NoteUnconfined = "keylime-unconfined" // the login key does not confine the Keylime agent
+)

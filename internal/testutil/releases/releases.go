@@ -10,4 +10,5 @@ const (
 	Preview1 = "bc4543dd"
 	Preview2 = "ae121921"
 	Preview3 = "7df3ca72"
+	Preview4 = "887f97e8"
 )
