@@ -94,7 +94,8 @@ func testNewTPMWaitsForLoginKey(f *fixture) {
 	old.run(exitRefused, "omen-agent login")
 	next.loginAsKeylime(exitRefused)
 
-	f.apply(table)
+	f.writeFleet(table)
+	f.runAsOperator(0, "omen apply --yes")
 	next.wantOnlyRootAdmitted()
 }
 
