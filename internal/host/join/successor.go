@@ -16,12 +16,14 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
-// A successor is a certificate that takes over the port or a name of a certificate that is being removed.
-// Its predecessor stays in agent.toml and on disk until the successor works.
+// A successor is a certificate that takes over the port, or gains a name, of a certificate that the join
+// command no longer lists. Merely sharing a name is not enough, because unrelated services often have the
+// host's own name. The predecessor stays in agent.toml and on disk until the successor works.
 
 // errSuccessorPending means that a successor has not failed, but has not been seen to work either.
 var errSuccessorPending = errors.New("its successor is not in use yet")
@@ -30,7 +32,7 @@ var errSuccessorPending = errors.New("its successor is not in use yet")
 // services started before they have read any file.
 const successorSettleTime = 3 * time.Second
 
-// A takeover pairs a certificate that is being removed with the current state of a successor.
+// A takeover pairs an unlisted certificate with the current state of a successor.
 type takeover struct {
 	predecessor, successor agent.Certificate
 	unverified             *install.UnverifiedCertificate // nil unless the successor is unverified
@@ -39,8 +41,12 @@ type takeover struct {
 // checkSuccessors returns an error if a successor has failed. Otherwise it returns why certificates must stay
 // for now, keyed by their names. before holds the host's certificates before the update.
 func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []agent.Certificate) (held map[string]error, err error) {
-	if len(j.Remove) == 0 {
-		return held, nil
+	pending, err := readSuccessions()
+	if err != nil {
+		return nil, err
+	}
+	if len(pending) == 0 && !slices.ContainsFunc(before, j.isUnlisted) {
+		return nil, ctx.Err()
 	}
 	deadline := time.Now().Add(successorSettleTime)
 	for {
@@ -51,7 +57,11 @@ func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []age
 		if err := ctx.Err(); err != nil { // an interrupted check reports a failed successor as unknown
 			return nil, err
 		}
-		takeovers := j.findTakeovers(before, status)
+		takeovers := j.findTakeovers(before, status, pending)
+		if err := saveSuccessions(takeovers); err != nil {
+			return nil, err
+		}
+		takeovers = slices.DeleteFunc(takeovers, func(s takeover) bool { return !j.removes(s.predecessor.Config) })
 		held, err = j.checkTakeovers(takeovers)
 		allInUse := !slices.ContainsFunc(takeovers, func(s takeover) bool { return s.successor.Observed != observed.InUse })
 		if err != nil || allInUse || time.Now().After(deadline) {
@@ -61,17 +71,24 @@ func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []age
 	}
 }
 
-func (c Customization) findTakeovers(before []agent.Certificate, now *agent.Status) (found []takeover) {
+func (j *Join) isUnlisted(c agent.Certificate) bool {
+	if c.Config.Profile != config.General {
+		return false
+	}
+	return !hasProfile(j.Command.Programs, c.Config.ProfileName()) || j.removes(c.Config)
+}
+
+func (j *Join) findTakeovers(before []agent.Certificate, now *agent.Status, pending []succession) (found []takeover) {
 	for _, old := range before {
 		for _, next := range now.Certificates {
-			if !c.removes(old.Config) || c.removes(next.Config) {
+			if !j.isUnlisted(old) || old.Name == next.Name || j.removes(next.Config) {
 				continue
 			}
 			s := takeover{predecessor: old, successor: next}
 			if i := slices.IndexFunc(now.Unverified, func(u install.UnverifiedCertificate) bool { return u.Certificate == next.Name }); i >= 0 {
 				s.unverified = &now.Unverified[i]
 			}
-			if s.sharesPortOrNewName(before) {
+			if s.sharesPortOrNewName(before) || slices.Contains(pending, s.names()) {
 				found = append(found, s)
 			}
 		}
@@ -88,34 +105,34 @@ func (s takeover) sharesPortOrNewName(before []agent.Certificate) bool {
 		return false
 	case port != 0 && port == probe.Port(next.Service.Probe) && agent.UnitOf(old) != agent.UnitOf(next):
 		return true
-	case !sharesName(s.predecessor, s.successor):
-		return false
-	case s.unverified != nil:
-		return true
 	}
-	// Unrelated services often share the host's own name.
-	return !slices.ContainsFunc(before, func(c agent.Certificate) bool { return c.Name == next.Name && sharesName(s.predecessor, c) })
+	gained := sharedNames(s.predecessor, s.successor)
+	if i := slices.IndexFunc(before, func(c agent.Certificate) bool { return c.Name == next.Name }); i >= 0 {
+		gained = lists.Subtract(gained, sharedNames(s.predecessor, before[i])...)
+	}
+	return len(gained) > 0
 }
 
-// sharesName reports whether one certificate is valid for a name of the other.
-func sharesName(a, b agent.Certificate) bool {
+// sharedNames returns the names of each certificate for which the other certificate is valid too.
+func sharedNames(a, b agent.Certificate) []string {
 	if a.Leaf == nil || b.Leaf == nil {
-		return false
+		return nil
 	}
-	return coversName(a.Leaf, b.Leaf) || coversName(b.Leaf, a.Leaf)
+	return slices.Concat(coveredNames(a.Leaf, b.Leaf), coveredNames(b.Leaf, a.Leaf))
 }
 
-func coversName(cert, other *install.Inspected) bool {
-	return slices.ContainsFunc(x509util.AltNames(other.Presented[0]), func(name string) bool { return cert.Presented[0].VerifyHostname(name) == nil })
+func coveredNames(cert, other *install.Inspected) []string {
+	return lists.Filter(x509util.AltNames(other.Presented[0]), func(name string) bool { return cert.Presented[0].VerifyHostname(name) == nil })
 }
 
 func (c Customization) checkTakeovers(takeovers []takeover) (held map[string]error, err error) {
 	held = map[string]error{}
 	for _, s := range takeovers {
 		switch {
+		case c.Force:
 		case s.successor.Observed.HasFailed():
 			return nil, s.failure()
-		case !s.works() && !c.Force:
+		case !s.works():
 			held[s.predecessor.Name] = fmt.Errorf("%w. Prune again once %s works, or add --force if omen-agent cannot check that", errSuccessorPending, s.successor.Profile)
 		}
 	}

@@ -29,16 +29,19 @@ service.unit = "next.service"
 
 func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 	for name, tc := range map[string]struct {
-		state                              string
-		isVerified, force, isGone, isStuck bool
-		wantErr                            string
-		wantKept                           bool
+		state                                           string
+		isVerified, isUnrelated, force, isGone, isStuck bool
+		wantErr                                         string
+		wantKept                                        bool
 	}{
 		"works":                  {state: "active", isVerified: true},
-		"failed":                 {state: "failed", force: true, wantErr: "has failed, and cannot replace", wantKept: true},
+		"failed":                 {state: "failed", wantErr: "has failed, and cannot replace", wantKept: true},
 		"not configured yet":     {state: "active", wantKept: true},
 		"forced":                 {state: "active", force: true},
-		"unrelated failure":      {state: "failed", isVerified: true},
+		"failed, but forced":     {state: "failed", force: true},
+		"idle job":               {state: "inactive", isVerified: true, wantKept: true},
+		"unrelated failure":      {state: "failed", isUnrelated: true},
+		"unrelated and stopped":  {state: "inactive", isUnrelated: true},
 		"old unit is gone":       {state: "active", isVerified: true, isGone: true, wantKept: true},
 		"update fails afterward": {state: "active", isVerified: true, isStuck: true, wantErr: "were undone", wantKept: true},
 	} {
@@ -49,6 +52,9 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 			f.installNamedCertificate("next")
 			if !tc.isVerified {
 				writeFile(t, install.DefaultStateDir+"/next/doubts", `{"version": 1, "doubts": [{"certificate": "next", "reason": "new"}]}`)
+			}
+			if !tc.isUnrelated {
+				writeFile(t, successionsPath, `{"version": 1, "pending": [{"predecessor": "web", "successor": "next"}]}`)
 			}
 			if !tc.isGone {
 				f.systemd.SetUnit("web.service", nil)
@@ -72,6 +78,9 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 			if err != nil {
 				wantContent(t, f.ConfigPath, before)
 				return
+			}
+			if pending := must.Get(readSuccessions())(t); tc.wantKept && len(pending) != 1 {
+				t.Errorf("the next join would find the successions %v", pending)
 			}
 			after := string(must.Get(os.ReadFile(f.ConfigPath))(t))
 			if strings.Contains(after, webTable) != tc.wantKept || (len(result.Kept) > 0) != tc.wantKept {

@@ -23,6 +23,10 @@ type Options struct {
 	Force bool // overwrite hand edits on hosts
 	NoSSH bool // do not use SSH, so hosts without a TPM ID are not enrolled
 
+	// AfterApply is true for a comparison that only reports drift. It assumes that a PKI role which the
+	// rollout has left in place is still needed.
+	AfterApply bool
+
 	NamedHosts []string // hosts to connect to over SSH even if nothing differs
 	Version    string   // version of the omen-agent package to install, or ""
 

@@ -44,7 +44,7 @@ func (dc *driftCollector) addLeftoverDrift(reported report.Certificate, successo
 	}
 	renewal := "but is no longer renewed"
 	if successor != "" {
-		renewal = "and is renewed until the host uses " + successor
+		renewal = "and is renewed until it is removed"
 	}
 	drift := dc.addDrift(true, removalHint(dc.host.Name, reported.Name), "the certificate for %s is still installed, %s", reported.Name, renewal)
 	if !dc.options.Prune {

@@ -169,12 +169,12 @@ func (p *hostPlanner) planUnlistedRole(roles *rolePlan, role *pkirole.Role) {
 	step.announceNames(aboutRemovedNames, cert.Name, lists.Subtract(role.Names(), retained...))
 }
 
-// retireRole keeps the role of a renamed profile until the host uses the successor.
+// retireRole keeps the role of a pruned profile for as long as the host keeps its certificate.
 func (p *hostPlanner) retireRole(roles *rolePlan, path, certificate, successor string) *Step {
 	roles.replacedPaths = append(roles.replacedPaths, path)
 	roles.successors[certificate] = successor
 	step := p.addStep(Retire, "delete the PKI role for "+certificate, openbao.Delete(path))
-	step.announce(aboutAccess, "%s: keep its PKI role until the host uses %s", certificate, successor)
+	step.announce(aboutAccess, "%s: keep its PKI role until the host has removed the certificate", certificate)
 	return step
 }
 

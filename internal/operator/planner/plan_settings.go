@@ -194,7 +194,7 @@ func (p *hostPlanner) describeRemoval(step *Step, name, successor string) {
 	r := p.record.LastReport()
 	const unchecked = " (other programs are not checked)"
 	action := "delete its files and settings"
-	if successor != "" {
+	if _, isInstalled := r.Find(successor); successor != "" && !isInstalled {
 		action = "hand its files over to " + successor + " if the directory and the unit are the same. Otherwise, " + action
 	}
 	switch {

@@ -183,7 +183,8 @@ func (p *hostPlanner) planVisit(v visit, roles *rolePlan) {
 // finishVisit makes the phase Retire depend on the host. Without a join, nothing shows that a new route
 // works, so the old route stays until a later apply.
 func (p *hostPlanner) finishVisit(v visit, roles *rolePlan) {
-	if v.connects && len(roles.newSuccessors) > 0 {
+	isForced := p.options.Prune && p.options.Force
+	if v.connects && len(roles.newSuccessors) > 0 && !isForced {
 		p.addAction(Deliver, "", CheckSuccessors)
 	}
 	if v.joins {

@@ -16,8 +16,7 @@ import (
 
 // isBeingAdded reports whether the host lacks a certificate, or may have got it in an apply that has failed.
 func (p *hostPlanner) isBeingAdded(cert fleet.Certificate) bool {
-	reported, _ := p.record.LastReport().Find(cert.Name)
-	return reported.Serial == "" || strings.HasPrefix(p.observed.Policies[p.host.Name], joiningMarker)
+	return p.isUninstalled(cert) || strings.HasPrefix(p.observed.Policies[p.host.Name], joiningMarker)
 }
 
 // repairs returns the certificates of failed services. Renewing them corrects the owners of their keys, and
@@ -58,24 +57,46 @@ func coversName(names []string, name string) bool {
 	return slices.Contains(names, name) || slices.Contains(names, wildcard.For(name))
 }
 
-// successorOf returns the certificate that takes over names of an unlisted certificate, and that the host
-// does not use yet, as after a profile was renamed.
+// successorOf returns a listed certificate that has names of an unlisted certificate. The unlisted certificate
+// can keep its PKI role for those names, because the host has them anyway. Only the host decides whether the
+// unlisted certificate has to wait for a successor.
 func (p *hostPlanner) successorOf(old program.Certificate, names []string) (fleet.Certificate, bool) {
 	r := p.record.LastReport()
 	_, isConfigured := r.Find(old.Name)
 	if !isConfigured || r.Document == "" || old.Keylime {
 		return fleet.Certificate{}, false
 	}
+	var candidates []fleet.Certificate
+	var kept []string
 	for _, cert := range p.host.Certificates() {
-		reported, _ := r.Find(cert.Name)
-		sharesName := len(lists.Subtract(names, cert.Names...)) < len(names)
-		isPending := reported.Serial == "" || reported.State == report.NotServed || condition.ObservedState(reported, r).IsFault()
-		if cert.Keylime || cert.Usage != old.Usage {
-			continue
-		}
-		if isPending && sharesName {
-			return cert, true
+		covered := lists.Filter(names, func(name string) bool { return coversName(cert.Names, name) })
+		if !cert.Keylime && cert.Usage == old.Usage && len(covered) > 0 {
+			candidates = append(candidates, cert)
+			kept = lists.Union(kept, covered...)
 		}
 	}
-	return fleet.Certificate{}, false
+	i := slices.IndexFunc(candidates, p.isUninstalled)
+	if i < 0 {
+		i = slices.IndexFunc(candidates, p.isNotInUse)
+	}
+	switch {
+	case len(candidates) == 0:
+		return fleet.Certificate{}, false
+	case i < 0 && !p.usesSSH() && !p.options.AfterApply: // no join would end the wait
+		return fleet.Certificate{}, false
+	}
+	successor := candidates[max(i, 0)]
+	successor.Names = lists.Union(successor.Names, kept...)
+	return successor, true
+}
+
+func (p *hostPlanner) isUninstalled(cert fleet.Certificate) bool {
+	reported, _ := p.record.LastReport().Find(cert.Name)
+	return reported.Serial == ""
+}
+
+func (p *hostPlanner) isNotInUse(cert fleet.Certificate) bool {
+	r := p.record.LastReport()
+	reported, _ := r.Find(cert.Name)
+	return reported.State == report.NotServed || condition.ObservedState(reported, r).IsFault()
 }

@@ -27,16 +27,9 @@ func checkSuccessors(d *planner.HostDiff, served []remote.InstalledCertificate) 
 	return nil
 }
 
-// dependsOnOldCertificate reports whether a service may still need a certificate that the host has kept, as
-// after a rename to another directory.
-func dependsOnOldCertificate(served []remote.InstalledCertificate) bool {
-	isKept := slices.ContainsFunc(served, func(c remote.InstalledCertificate) bool { return c.KeptReason != "" })
-	return isKept && slices.ContainsFunc(served, isNotWorking)
-}
-
-// isNotWorking reports whether a certificate that stays in the file is not known to work.
-func isNotWorking(c remote.InstalledCertificate) bool {
-	return c.KeptReason == "" && (c.UnverifiedReason != "" || c.Observed.IsFault())
+// keepsOldCertificate reports whether the host has kept a pruned certificate, which then needs its PKI role.
+func keepsOldCertificate(served []remote.InstalledCertificate) bool {
+	return slices.ContainsFunc(served, func(c remote.InstalledCertificate) bool { return c.KeptReason != "" })
 }
 
 // repairServices renews the certificates whose services have failed since the host's last report, which the

@@ -50,7 +50,7 @@ func isPostponed(step *planner.Step, r *Result) bool {
 	if r.SSHError != "" {
 		return step.Phase == planner.Deliver || step.Phase == planner.Retire
 	}
-	return step.Phase == planner.Retire && dependsOnOldCertificate(r.Served)
+	return step.Phase == planner.Retire && keepsOldCertificate(r.Served)
 }
 
 // runStep runs one step, and records its outcome.

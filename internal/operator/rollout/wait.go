@@ -20,6 +20,7 @@ import (
 // diff include the full join command.
 func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline time.Time, skipHosts []string) (_ *planner.Diff, outOfSync []string) {
 	r.Options.NoSSH = true
+	r.Options.AfterApply = true
 	r.Options.NamedHosts = nil // otherwise a failed attestation would appear as another planned reset
 	for {
 		start := time.Now()

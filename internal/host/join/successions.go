@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package join
+
+import (
+	"encoding/json"
+	"os"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// successionsPath lists the successors that have not been seen in use. Only the join in which a certificate
+// gains a name can tell that it is a successor, but a later join may prune the predecessor.
+const successionsPath = install.DefaultStateDir + "/state/takeovers"
+
+type successionsFile struct {
+	Version int          `json:"version"`
+	Pending []succession `json:"pending"`
+}
+
+// A succession holds the names of two certificates.
+type succession struct {
+	Predecessor string `json:"predecessor"`
+	Successor   string `json:"successor"`
+}
+
+func (s takeover) names() succession { return succession{s.predecessor.Name, s.successor.Name} }
+
+// readSuccessions treats a corrupt file as empty. The join still deletes nothing that may be in use.
+func readSuccessions() ([]succession, error) {
+	var file successionsFile
+	if err := statedir.ReadJSON(successionsPath, &file); statedir.IsUnreadable(err) {
+		return nil, err
+	}
+	return file.Pending, nil
+}
+
+func saveSuccessions(takeovers []takeover) error {
+	file := successionsFile{Version: 1}
+	for _, s := range takeovers {
+		if s.successor.Observed != observed.InUse { // a service without a probe may yet exit
+			file.Pending = append(file.Pending, s.names())
+		}
+	}
+	if len(file.Pending) == 0 {
+		return safefs.IgnoreNotExist(os.Remove(successionsPath))
+	}
+	text, err := json.Marshal(file)
+	if err != nil {
+		return err
+	}
+	return safefs.WriteFileSynced(successionsPath, text, 0o600)
+}
