@@ -178,7 +178,7 @@ func TestRevokeSkipsSharedCertificates(t *testing.T) {
 	f.WritePKIRole(fleettest.PKIPath, "a.unkept", []string{"a.example.test"}, map[string]any{"no_store": true})
 	ownSerials := []string{a.Renew(fleettest.PKIPath, "a.nginx", "a.example.test"), a.Renew(fleettest.PKIPath, "a.nginx", "a.example.test", "www.example.test")}
 	sharedSerial := a.Renew(fleettest.PKIPath, "a.nginx", "www.example.test")
-	otherHostSerial := b.Renew(fleettest.PKIPath, "b.nginx", "b.example.test")
+	otherHostSerial := b.Renew(fleettest.PKIPath, "b.nginx", "b.example.test", "www.example.test")
 	r, err := revokeHost(bao, "a")
 	must.OK(t, err)
 	if len(r.Revoked) != 2 || len(r.Shared) != 1 || r.Shared[0].Serial != sharedSerial || !slices.Equal(r.Shared[0].Hosts, []string{"b"}) ||

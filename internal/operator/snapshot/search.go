@@ -58,11 +58,13 @@ func SearchCertificates(bao *openbao.Client, names []string) *Search {
 		bao.Fail(HostNotFound(names...))
 	}
 	mounts := fleetMounts(bao)
+	var roleNames []string
 	for _, h := range s.Hosts {
 		mounts = lists.Union(mounts, s.readGrants(h)...)
 		for _, c := range h.Certificates {
 			mounts = lists.Union(mounts, c.PKIRole.Mount)
 			s.addNames(c.Names)
+			roleNames = append(roleNames, c.Names...)
 		}
 	}
 	for _, mount := range mounts {
@@ -79,7 +81,10 @@ func SearchCertificates(bao *openbao.Client, names []string) *Search {
 		}
 	}
 	for i, found := range s.Found {
-		s.Found[i].SharesName = slices.ContainsFunc(found.allNames, s.hasName)
+		s.Found[i].SharesName = slices.ContainsFunc(found.allNames, func(name string) bool {
+			isSharedOnPurpose := found.IsExplained && slices.Contains(roleNames, name)
+			return s.hasName(name) && !isSharedOnPurpose
+		})
 	}
 	return &s.Search
 }

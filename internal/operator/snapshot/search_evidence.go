@@ -21,6 +21,7 @@ type FoundCertificate struct {
 	Reporters []string // hosts that claim to have installed the certificate
 
 	// SharesName is true if one of the names is also in a selected host's roles or reported certificates.
+	// A name in those roles does not count if another host's role explains the whole certificate.
 	SharesName bool
 	// IsExplained is true if a PKI role of any host accounts for all names and IP addresses.
 	IsExplained bool
