@@ -4,11 +4,9 @@ package install
 
 import (
 	"context"
-	"fmt"
-	"time"
 
-	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/hookunit"
 )
 
 // A reload command may stop its service, and then fail to start it. The unit would look as if the operator
@@ -35,31 +33,15 @@ func findHookUnit(ctx context.Context, cfg installerConfig, item Item, controlle
 // isLeftDown reports whether the unit of svc ran before its reload command, and nothing has taken its place.
 // A unit that was not running is never started, because the service may run elsewhere, as in a container.
 func isLeftDown(ctx context.Context, svc *managedService) bool {
-	if !svc.initialState.hookUnitRan {
-		return false
-	}
-	ctx = context.WithoutCancel(ctx) // an interruption must not make a stopped unit look intact
-	status, err := service.StatusOf(ctx, svc.hookUnit)
-	switch {
-	case err != nil, status.Activity == service.Running, status.Activity == service.Starting:
-		return false
-	case svc.address == "":
-		return true
-	}
-	return probe.CheckListening(ctx, svc.address) != nil
+	return svc.initialState.hookUnitRan && hookunit.IsDown(ctx, svc.hookUnit, svc.address)
 }
 
-// checkNotLeftDown returns an error if a reload command has succeeded, but has left its unit down. It allows
-// for a command that starts the unit in the background.
+// checkNotLeftDown returns an error if a reload command has succeeded, but has left its unit down.
 func checkNotLeftDown(ctx context.Context, svc *managedService) error {
-	deadline := time.Now().Add(settleTimeout)
-	for isLeftDown(ctx, svc) {
-		if time.Now().After(deadline) {
-			return fmt.Errorf("%s has stopped %s: %w", svc.reload.Command[0], svc.hookUnit.Name(), service.ErrNotRunning)
-		}
-		time.Sleep(100 * time.Millisecond) // a controller reports no events, so poll
+	if !svc.initialState.hookUnitRan {
+		return nil
 	}
-	return nil
+	return hookunit.Check(ctx, svc.reload.Command[0], svc.hookUnit, svc.address)
 }
 
 // startIfLeftDown starts a unit that a reload command has left down.

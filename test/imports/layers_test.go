@@ -58,6 +58,9 @@ var groups = []group{
 // belongs to a group.
 func groupOf(importPath string) (group, bool) {
 	dir := strings.TrimPrefix(importPath, module)
+	if dir == "internal/hookunit" { // a part of install that must not be exported, but that internal/host needs
+		dir = "install"
+	}
 	var best group
 	for _, g := range groups {
 		if strings.HasPrefix(dir+"/", g.dir+"/") && len(g.dir) > len(best.dir) {

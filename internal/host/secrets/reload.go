@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/hookunit"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
@@ -194,14 +195,20 @@ func (m *Manager) reload(ctx context.Context, secret *config.Secret, svc service
 		return err
 	}
 	err := svc.Reload(ctx, command)
-	if !command.IsZero() && errors.As(err, new(*service.ReloadError)) {
+	if command.IsZero() {
+		return err
+	}
+	if err == nil {
+		err = hookunit.Check(ctx, command.Command[0], svc, "")
+	}
+	if errors.As(err, new(*service.ReloadError)) || errors.Is(err, service.ErrNotRunning) {
 		startErr := startIfStopped(ctx, svc)
 		return errors.Join(err, startErr)
 	}
 	return err
 }
 
-// startIfStopped starts a unit that a failed reload command has stopped. The next attempt would take that
+// startIfStopped starts a unit that a reload command has stopped. The next attempt would take that
 // for the operator's decision.
 func startIfStopped(ctx context.Context, svc service.Controller) error {
 	status, err := service.StatusOf(ctx, svc)

@@ -64,6 +64,7 @@ func TestServiceIsRestartedOnlyIfItNeedsNewValue(t *testing.T) {
 	changed := withProgress(deliveryProgress{PendingSince: 1})
 	accessOnly := withProgress(deliveryProgress{PendingSince: 1, AccessOnly: true})
 	useReload := func(f *fixture) { f.secret.Service.Action = config.ActionReload }
+	useCommand := func(f *fixture) { f.secret.Service.Reload = []string{"/bin/hook"} }
 	failedBefore := func(f *fixture) { f.state.setRecord("wifi", Record{Service: new(step.Failure)}) }
 	blockProgress := func(f *fixture) { blockWrites(f.t, f.progressPath("wifi")) }
 	for name, tc := range map[string]struct {
@@ -75,6 +76,7 @@ func TestServiceIsRestartedOnlyIfItNeedsNewValue(t *testing.T) {
 		"restart":                       {changes{changed, useUnit}, running, "restart", false},
 		"reload":                        {changes{changed, useReload}, running, "reload", false},
 		"reload cannot be recorded":     {changes{changed, useReload, blockProgress}, running, "", true},
+		"command stops the unit":        {changes{changed, useReload, useCommand}, fakeService{activity: service.Running, stopsAtReload: true}, "reloadrestart", true},
 		"no change":                     {nil, running, "", false},
 		"half written":                  {changes{withProgress(deliveryProgress{PendingSince: 1, Writing: true})}, running, "", true},
 		"stopped":                       {changes{changed}, fakeService{activity: service.Stopped}, "", false},
