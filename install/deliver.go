@@ -131,6 +131,7 @@ func (d *Delivery) finish(ctx context.Context, hs *hostState, c *change, progres
 	case d.Err == nil:
 		d.Stage = Installing
 		d.Err = c.commit(hs)
+		c.recordVerifiedNames(ctx, hs)
 	case isReloadUnfinished(d.Err):
 		d.Err = d.postpone(hs, c, d.Err)
 	default:

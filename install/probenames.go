@@ -104,11 +104,12 @@ func affectsAllNames(err error) bool {
 
 // isSameIdentity reports whether leaf has the common name of installed, and comes from a CA in bundle.
 func isSameIdentity(leaf, installed *x509.Certificate, bundle []byte) bool {
+	return leaf.Subject.CommonName == installed.Subject.CommonName && isIssuedBy(leaf, bundle)
+}
+
+func isIssuedBy(leaf *x509.Certificate, bundle []byte) bool {
 	authorities, err := keypair.ParseCertificates(bundle)
-	if err != nil || leaf.Subject.CommonName != installed.Subject.CommonName {
-		return false
-	}
-	return slices.ContainsFunc(authorities, func(ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil })
+	return err == nil && slices.ContainsFunc(authorities, func(ca *x509.Certificate) bool { return leaf.CheckSignatureFrom(ca) == nil })
 }
 
 func presentedFor(ctx context.Context, address, name string) (*x509.Certificate, error) {
@@ -170,43 +171,62 @@ func hasOtherDefault(ctx context.Context, svc *managedService) bool {
 	return err == nil && !previous.Equal(presented)
 }
 
+// inspectNames completes a finding of checkHandshake with what the individual names show.
+func inspectNames(ctx context.Context, hs *hostState, svc *managedService, f Finding) Finding {
+	if f.Err != nil {
+		return f
+	}
+	f.Warning, f.LacksIntermediate = checkEachName(ctx, hs.current, svc)
+	if f.hasPassed() && f.Warning == "" {
+		return f
+	}
+	if err := checkVerifiedNames(ctx, hs, svc); err != nil {
+		return Finding{Certificate: f.Certificate, Check: servedCheck, Err: err}
+	}
+	return f
+}
+
 // checkEachName returns a warning if a real name of a served certificate gets another certificate, if a
 // name gets a wrong chain, or if the server rejects the first name. None of these causes a rollback:
 // operators often add a name before its virtual host, and the previous certificate would get the same
 // chain. Keylime has no virtual hosts.
-func checkEachName(ctx context.Context, current snapshot, svc *managedService) string {
+func checkEachName(ctx context.Context, current snapshot, svc *managedService) (warning string, lacksIntermediate bool) {
 	target := svc.probeTarget(current)
 	if !svc.isGeneral() || target.Leaf == nil {
-		return ""
+		return "", false
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var wrong []string
 	for i, name := range requestableNames(target.Leaf) {
 		target.ServerName = name
-		switch chain, err := probe.ServedChain(ctx, target); {
-		case isWrongChain(chain, target.Bundle):
+		chain, err := probe.ServedChain(ctx, target)
+		isIncomplete := isIncompleteChain(chain, target.Bundle)
+		if isIncomplete && len(chain) == 1 { // works for clients that have the whole bundle
+			lacksIntermediate = true
+		}
+		switch {
+		case isIncomplete && len(chain) > 1:
 			return fmt.Sprintf("%s sends the certificate with a wrong chain, so clients that trust only the root reject it; "+
-				"remove the old chain file from the service's configuration, such as Apache's SSLCertificateChainFile, and reload the service", svc.address)
+				"remove the old chain file from the service's configuration, such as Apache's SSLCertificateChainFile, and reload the service", svc.address), false
 		case len(target.Leaf.DNSNames) == 1: // the caller has checked this name
 		case !slices.Contains(target.Leaf.DNSNames, name): // the server need not know an invented name
 		case probe.Classify(err) == probe.WrongCertificate:
 			wrong = append(wrong, name)
 		case err != nil && i == 0:
-			return fmt.Sprintf("clients of %s get no certificate: %v", name, err)
+			return fmt.Sprintf("clients of %s get no certificate: %v", name, err), lacksIntermediate
 		}
 	}
 	if len(wrong) == 0 {
-		return ""
+		return "", lacksIntermediate
 	}
-	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address)
+	return fmt.Sprintf("clients of %s get another certificate at %s; point every virtual host at the installed files", strings.Join(wrong, ", "), svc.address), lacksIntermediate
 }
 
-// isWrongChain reports whether a server has sent CA certificates that lead to no root in bundle. It accepts
-// a server that sends only its leaf, because that works for clients that have the whole bundle.
-func isWrongChain(chain []*x509.Certificate, bundle []byte) bool {
+// isIncompleteChain reports whether the certificates that a server has sent lead to no root in bundle.
+func isIncompleteChain(chain []*x509.Certificate, bundle []byte) bool {
 	authorities, err := keypair.ParseCertificates(bundle)
-	if err != nil || len(chain) < 2 {
+	if err != nil || len(chain) == 0 {
 		return false
 	}
 	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}

@@ -5,6 +5,7 @@ package install
 import (
 	"crypto/x509"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -111,6 +112,28 @@ func TestProbeUsesNamesThatServerKnows(t *testing.T) {
 			installed := leafSerial(t, Item{Chain: must.Get(os.ReadFile("/srv/web/omen/web.crt"))(t)})
 			if got := probe.Serial(must.Get(presentedFor(t.Context(), s.item.Service.Probe, site))(t)); got != installed {
 				t.Errorf("the site presents %s, want %s", got, installed)
+			}
+		})
+	}
+}
+
+func TestVerifiedNameWithWrongCertificateIsFault(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	for _, names := range []string{"*.apps.test", "www.test wiki.apps.test"} {
+		t.Run(names, func(t *testing.T) {
+			s := startVirtualHosts(t, sameCertificate, names)
+			must.OK(t, s.renew(s.newItemFor(names)))
+			s.setDefaultServer(otherCertificate)
+			s.installer.Outage = 3 * time.Second
+			must.OK(t, s.renew(s.newItemFor(names))) // reloads nginx
+			if got := s.describePort(); got != "fault" {
+				t.Errorf("the port is %q", got)
+			}
+			findings := s.installer.Verify(t.Context(), []Item{s.item})
+			if !slices.ContainsFunc(findings, func(f Finding) bool { return f.Check == servedCheck && f.Err != nil }) {
+				t.Errorf("got %+v", findings)
 			}
 		})
 	}

@@ -29,7 +29,8 @@ type ProbeResults struct {
 // [Installer.Verify], it is cheap enough to run every few minutes. It takes no lock, and returns
 // empty results if nothing is installed.
 //
-// It clears the unverified mark of a service that now serves its certificate, and of a service
+// It records the names that get the certificate. It clears the unverified mark of a service that
+// now serves its certificate, and of a service
 // without a probe address that has been started since its certificate was written.
 func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results ProbeResults, err error) {
 	hs := newHostState(i.withoutLog())
@@ -47,6 +48,9 @@ func (i *Installer) ProbeServices(ctx context.Context, items []Item) (results Pr
 	for idx, svc := range hs.services {
 		finding := findings[idx]
 		served := finding != nil && finding.hasPassed()
+		if served {
+			recordVerifiedNames(ctx, hs, hs.current, svc)
+		}
 		if isUnverified(unverified, svc.certName) && (served || svc.address == "" && startedAfterInstall(ctx, hs, svc)) {
 			unverified = slices.DeleteFunc(unverified, func(u UnverifiedCertificate) bool { return u.Certificate == svc.certName })
 			err = writeUnverified(hs, unverified)
@@ -92,7 +96,7 @@ func probeAll(ctx context.Context, hs *hostState) []*Finding {
 	findings := make([]*Finding, len(hs.services))
 	var group sync.WaitGroup
 	for i, svc := range hs.services {
-		group.Go(func() { findings[i] = probeOnce(ctx, hs.current, svc) })
+		group.Go(func() { findings[i] = probeOnce(ctx, hs, svc) })
 	}
 	group.Wait()
 	return findings
@@ -121,15 +125,12 @@ func loadForInspection(ctx context.Context, hs *hostState, items []Item) error {
 
 // probeOnce performs one TLS handshake with svc. It skips the probe and returns nil if svc has no
 // port or no installed certificate.
-func probeOnce(ctx context.Context, current snapshot, svc *managedService) *Finding {
-	_, installed := fileset.Find(current.files, svc.certName+".crt")
+func probeOnce(ctx context.Context, hs *hostState, svc *managedService) *Finding {
+	_, installed := fileset.Find(hs.current.files, svc.certName+".crt")
 	if svc.profile.RootOnly || svc.address == "" || !installed {
 		return nil
 	}
-	finding := checkHandshake(ctx, current, svc)
-	if finding.Err == nil {
-		finding.Warning = checkEachName(ctx, current, svc)
-	}
+	finding := inspectNames(ctx, hs, svc, checkHandshake(ctx, hs.current, svc))
 	if errors.As(finding.Err, new(*probe.WrongLeafError)) {
 		// If the service is not running, an unrelated process may be using its port.
 		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil {

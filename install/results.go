@@ -95,6 +95,8 @@ type Finding struct {
 	Did         string // corrective action that was taken; usually empty
 	Err         error  // nil if the check passed or was skipped
 	Warning     string // a fault that does not fail the check; usually empty
+	// LacksIntermediate is true if the service sends its certificate without the intermediate CA.
+	LacksIntermediate bool
 }
 
 // notCheckedPrefix starts the Detail of a check that was skipped.

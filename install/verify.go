@@ -37,8 +37,8 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 	}
 	for _, svc := range hs.services {
 		for _, f := range verifyService(ctx, hs, svc) {
-			if f.Check == servedCheck && f.Err == nil && svc.address != "" {
-				f.Warning = checkEachName(ctx, hs.current, svc)
+			if f.Check == servedCheck && svc.address != "" {
+				f = inspectNames(ctx, hs, svc, f)
 			}
 			findings = append(findings, f)
 		}
