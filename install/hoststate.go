@@ -178,7 +178,18 @@ func (hs *hostState) readStore(reader recordReader) (err error) {
 	return err
 }
 
+func (hs *hostState) checkDirectory() error {
+	if hs.config.CheckDirectory == nil {
+		return nil
+	}
+	return hs.config.CheckDirectory()
+}
+
+// openParent prepares for changes to the certificate set's path.
 func (hs *hostState) openParent() (err error) {
+	if err := hs.checkDirectory(); err != nil {
+		return err
+	}
 	hs.parent, err = safefs.Open(hs.config.Root, hs.config.Set.parent())
 	return safefs.IgnoreNotExist(err)
 }

@@ -54,6 +54,10 @@ type Installer struct {
 	// StartAttestation starts the services that Attestation covers, even if they were stopped.
 	StartAttestation bool
 
+	// CheckDirectory, if set, is called before an operation changes the set's directory. An error stops
+	// that operation. Unseal still restores the keys, because they are stored elsewhere.
+	CheckDirectory func() error
+
 	// heldLock is set by WithLock. If it is nil, each installation takes the lock itself.
 	heldLock *Lock
 }

@@ -21,7 +21,7 @@ func (i *Installer) Repair() (damage []Damage, err error) {
 		// installation.
 		return nil, nil
 	}
-	err = i.runLocked((*hostState).readInstalled, func(hs *hostState) (err error) {
+	err = i.runLocked((*hostState).readInstalled, (*hostState).checkDirectory, func(hs *hostState) (err error) {
 		if err = hs.store.SaveACLs(hs.current.liveNames()); err == nil {
 			damage, err = findDamage(hs, true)
 		}
@@ -31,13 +31,15 @@ func (i *Installer) Repair() (damage []Damage, err error) {
 }
 
 // Unseal recovers from an interrupted installation, and then writes any missing plaintext keys to
-// the tmpfs from which services read them. It first checks that each key matches its certificate
-// and that the certificate has not expired. It returns the names of the certificates whose keys it
-// unsealed, and the errors for all others.
+// the tmpfs from which services read them. It first checks that each key matches its certificate.
+// It returns the names of the certificates whose keys it unsealed, and the errors for all others.
 func (i *Installer) Unseal(ctx context.Context, open Opener) (unsealed []string, err error) {
 	err = i.runLocked(func(hs *hostState) error {
 		// Unseal the keys even if recovery fails.
-		recoveryErr := hs.run((*hostState).readStoreLocked, (*hostState).openParent, (*hostState).recoverIfNeeded)
+		recoveryErr := hs.readStoreLocked()
+		if recoveryErr == nil && hs.checkDirectory() == nil {
+			recoveryErr = hs.run((*hostState).openParent, (*hostState).recoverIfNeeded)
+		}
 		err := hs.readInstalled()
 		if err == nil {
 			unsealed, err = hs.store.Unseal(ctx, hs.current.number, hs.current.files, open)

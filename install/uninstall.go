@@ -231,7 +231,7 @@ func emptyStore(store generation.Store) error {
 	errs = append(errs, store.Prune())
 	errs = append(errs, store.RemoveRefused())
 	errs = append(errs, store.RemoveRunDir())
-	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, generation.AccessName, record.OriginalName} {
+	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, verifiedNamesFile, generation.AccessName, record.OriginalName} {
 		errs = append(errs, store.Dir.Remove(name+".new"))
 		// Ignore EISDIR. A directory that was moved aside is kept, because omen-agent did not write
 		// its contents.
@@ -281,7 +281,7 @@ func (u *Uninstalled) removeStateDir(hs *hostState) error {
 // after a reboot without omen-agent. It returns the paths of the symlinks that remain because their
 // keys are not currently unsealed. The next installation seals the keys again.
 func (i *Installer) Detach() (remaining []string, err error) {
-	err = i.runLocked((*hostState).readInstalled, func(hs *hostState) error {
+	err = i.runLocked((*hostState).readInstalled, (*hostState).checkDirectory, func(hs *hostState) error {
 		return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 			var keys []livedir.File
 			for _, file := range hs.liveFiles(hs.current) {

@@ -216,6 +216,9 @@ type configCheckResult struct {
 // Run validates the configuration and prints warnings. It changes nothing.
 func (*configCheckCommand) Run(inv *invocation, a *agent.Agent) error {
 	c := a.Config()
+	if errs := c.CheckDirectories("/"); len(errs) > 0 {
+		return errs[0]
+	}
 	result := configCheckResult{File: inv.cli.Config, Certificates: len(c.Certificates), Warnings: append([]string{}, a.Warnings()...)}
 	if err := agent.CheckEventLog(c.TPM); err != nil {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("this host cannot prove how it booted: %v; %s", err, hintFor(err)))

@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/truststore"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -58,7 +59,11 @@ func detachSets(inv *invocation) error {
 		"omen-agent: to restore the original files, see \"Uninstall omen-agent from a host\" in the manual.\n")
 	var errs []error
 	for _, set := range sets {
-		links, err := (&install.Installer{Set: set, Log: inv.log}).Detach()
+		installer := &install.Installer{Set: set, Log: inv.log}
+		if set != install.KeylimeSet {
+			installer.CheckDirectory = func() error { return new(config.Config).CheckDirectory("/", set.Folder) }
+		}
+		links, err := installer.Detach()
 		if err != nil && !errors.Is(err, install.ErrNotInstalled) {
 			errs = append(errs, fmt.Errorf("%s: cannot write the keys to disk, so they will be lost at the next boot: %w", set.Folder, err))
 		}

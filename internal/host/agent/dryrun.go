@@ -61,6 +61,11 @@ func (a *Agent) DryRun(ctx context.Context, reasons []Reason) (*DryRunResult, er
 	// Do not call createOrders, because it finishes an installation whose reload is still running.
 	d.sets = readOnly.sets()
 	for _, s := range d.sets {
+		if !s.isKeylime() && includesCertificate(reasons, s.name) {
+			if err := s.installer.CheckDirectory(); err != nil {
+				return nil, err
+			}
+		}
 		d.addOrders(s, slices.DeleteFunc(s.names(), func(name string) bool { return !includesCertificate(reasons, name) })...)
 	}
 	if len(d.orders) > 0 || len(a.config.Secrets) > 0 {

@@ -55,6 +55,7 @@ func (a *Agent) newSet(spec install.Set, certs ...*config.Certificate) certSet {
 	if !s.isKeylime() {
 		installer.Set = spec
 		installer.Trust = install.Trust{}
+		installer.CheckDirectory = func() error { return a.config.CheckDirectory(a.root(), spec.Folder) }
 	}
 	for _, c := range certs {
 		item := newInstallItem(c, a.Roots(c.Anchor))

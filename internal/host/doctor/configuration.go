@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 
 	"funlab.casa/omen/internal/shared/config"
 )
@@ -46,7 +47,8 @@ func checkConfiguration(_ context.Context, env *checkEnv) []Result {
 	if _, err := config.Load(env.ConfigPath); err != nil && len(env.configErrs) == 0 {
 		return env.errorResult(err)
 	}
-	return resultsOr(collectResults(env.configErrs, env.errorResult), okResult(env.ConfigPath, "valid, with %s", countCertificates(len(env.config.Certificates))))
+	errs := slices.Concat(env.configErrs, env.config.CheckDirectories(env.hostPath("/")))
+	return resultsOr(collectResults(errs, env.errorResult), okResult(env.ConfigPath, "valid, with %s", countCertificates(len(env.config.Certificates))))
 }
 
 func checkConfigurationFiles(_ context.Context, env *checkEnv) []Result {

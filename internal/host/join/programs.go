@@ -29,6 +29,11 @@ func (j *Join) checkPrograms(ctx context.Context, h *hostState) error {
 		if !hasProfile(j.Command.Programs, cert.ProfileName()) && !slices.Contains(c.renew, cert.Name) {
 			unlisted = append(unlisted, cert.Name)
 		}
+		if cert.Profile == config.General && slices.Contains(c.renew, cert.Name) {
+			if err := c.config.CheckDirectory("/", cert.Files.Folder); err != nil {
+				return h.mapErrorLine(err, c.configText)
+			}
+		}
 	}
 	return h.mapErrorLine(agent.CheckUnits(ctx, c.config, unlisted...), c.configText)
 }

@@ -150,11 +150,6 @@ func (c *Certificate) checkFiles(i int) *validationError {
 	case (files.PKCS12 == "") != (files.PasswordFile == ""):
 		return errorAt("pkcs12", "set both keys, or remove both", "pkcs12 and pkcs12_password_file require each other")
 	}
-	// The agent creates this directory and replaces files in it as root. Reject a path that another
-	// user could redirect.
-	if err := errIfUntrusted(resolveTrustedPath(files.Folder)); err != nil && !c.elsewhere {
-		return errorAt(dirKey, "use a directory that only root can change, and whose parents only root can change", "%s = %q: %w", dirKey, files.Folder, err)
-	}
 	if verr := c.checkFileNames(errorAt); verr != nil || c.elsewhere {
 		return verr
 	}

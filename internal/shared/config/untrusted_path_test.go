@@ -70,7 +70,7 @@ func checkUntrustedError(t *testing.T, description string, err error, key, path 
 
 // The agent replaces entries in the parent of the certificate directory as root. Load must
 // therefore reject a path that another user could redirect.
-func TestLoadRejectsUntrustedCertificateDir(t *testing.T) {
+func TestUntrustedCertificateDirLoadsButFailsItsCheck(t *testing.T) {
 	testenv.Require(t, testenv.Root())
 	dir := newOwnershipTree(t)
 	for certDir, untrustedPath := range map[string]string{
@@ -92,7 +92,8 @@ func TestLoadRejectsUntrustedCertificateDir(t *testing.T) {
 		"/sticky/ours/omen":     "",
 		"/sticky/ours/conf/new": "",
 	} {
-		err := loadTextInDir(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR"+certDir, 1))
+		must.OK(t, loadTextInDir(t, dir, baseConfig+strings.Replace(webTable, "/etc/nginx/omen", "DIR"+certDir, 1)))
+		err := must.Get(Load(dir+"/agent.toml"))(t).CheckDirectory("/", dir+certDir)
 		if untrustedPath != "" {
 			checkUntrustedError(t, certDir, err, "folder", dir+untrustedPath)
 		} else if err != nil {
