@@ -39,9 +39,6 @@ func printStatus(writer columnWriter, s *agent.Status, now time.Time) {
 		writer.writeRow("CHANGED", d.String()+" outside omen-agent")
 	}
 	for _, c := range s.Certificates {
-		if s.Restriction != "" && c.NeedsAttestation(now) {
-			c.Key.NotUnsealed = false // an alarm says so already, and unsealing cannot help
-		}
 		printCertificate(writer, c, now)
 	}
 	printSecrets(writer, s.Secrets)

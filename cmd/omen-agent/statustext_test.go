@@ -104,17 +104,16 @@ func TestStatusOutputMatchesGolden(t *testing.T) {
 }
 
 func TestStatusPutsRestrictionFirstWithOneHint(t *testing.T) {
-	s := &agent.Status{Record: agent.Record{Restriction: "given-up", Failure: &agent.Failure{Hint: agent.RestrictionHint}}}
+	s := &agent.Status{Record: agent.Record{Restriction: "given-up", Failure: &agent.Failure{Hint: agent.RestrictionHint, Restricted: true}}}
 	s.AddAlarm(agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Reason: "consequence"})
 	s.AddAlarm(agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Warning, Reason: "cause"})
 	expired := newTestCertificate("web", "web.service", noon.Add(-time.Hour))
 	expired.Config = &config.Certificate{Profile: config.General}
-	expired.Key.NotUnsealed = true
 	s.Certificates = []agent.Certificate{expired}
 	var text strings.Builder
 	printStatus(columnWriter{w: &text}, s, noon)
 	_, rest, _ := strings.Cut(text.String(), "cause")
-	if !strings.Contains(rest, "consequence") || strings.Count(rest, "hint") != 1 || strings.Contains(rest, "unseal") {
+	if !strings.Contains(rest, "consequence") || strings.Count(rest, "hint") != 1 {
 		t.Errorf("got:\n%s", &text)
 	}
 }

@@ -32,7 +32,6 @@ import (
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/tss2"
 )
 
@@ -174,8 +173,8 @@ func KeyMatches(files []safefs.File, name string) bool {
 	return found && err == nil
 }
 
-// Unseal unseals a key and verifies that it matches its certificate. It fails without calling open
-// if the certificate has expired.
+// Unseal unseals a key and verifies that it matches its certificate. The certificate may have
+// expired, because a service that starts with it can still serve other sites.
 func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open Opener) (keypair.KeyPEM, error) {
 	certificate, _ := Find(files, strings.TrimSuffix(sealed.Name, SealedSuffix)+".crt")
 	chain, err := keypair.ParseCertificates(certificate.Content)
@@ -184,9 +183,6 @@ func Unseal(ctx context.Context, files []safefs.File, sealed safefs.File, open O
 	}
 	if len(chain) == 0 {
 		return nil, errors.New("the sealed key has no certificate")
-	}
-	if now := time.Now(); now.After(chain[0].NotAfter) {
-		return nil, fmt.Errorf("its certificate expired at %s", termsafe.Time(chain[0].NotAfter))
 	}
 	if open == nil {
 		return nil, errhint.Errorf(`run "omen-agent unseal" to make the key available to the service`, "%w", ErrNoPlainKey)

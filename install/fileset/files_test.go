@@ -15,7 +15,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-func TestUnsealNeedsValidCertificateAndMatchingKey(t *testing.T) {
+func TestUnsealNeedsCertificateAndMatchingKey(t *testing.T) {
 	ca := testca.New(t, "CA")
 	valid, key := ca.Issue(t, testca.LeafOptions{Name: "web.test"})
 	expired, expiredKey := ca.Issue(t, testca.LeafOptions{Name: "web.test", NotAfter: time.Now().Add(-time.Minute)})
@@ -25,7 +25,7 @@ func TestUnsealNeedsValidCertificateAndMatchingKey(t *testing.T) {
 		wantOpened, wantErr bool
 	}{
 		"valid":          {valid, key, nil, true, false},
-		"expired":        {expired, expiredKey, nil, false, true},
+		"expired":        {expired, expiredKey, nil, true, false},
 		"no certificate": {nil, key, nil, false, true},
 		"other key":      {valid, expiredKey, nil, true, true},
 		"TPM fails":      {valid, key, io.EOF, true, true},

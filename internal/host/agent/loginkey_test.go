@@ -73,14 +73,12 @@ func TestHostNoticesEndOfLoginKey(t *testing.T) {
 		t.Error("a missing key raises no alarm")
 	}
 	must.OK(t, os.WriteFile(f.loginKeyFile(), []byte("damaged"), 0o600))
-	s := f.State()
 	if !hasAlarm(AlarmSetup) {
 		t.Error("a damaged key raises no alarm")
 	}
 	f.server.loginKey = loginkey.TurnedOff
 	f.mustFetch("value")
-	f.refreshLoginKeyAlarm(s)
-	if slices.ContainsFunc(s.Alarms, func(a Alarm) bool { return a.Kind == AlarmSetup }) {
-		t.Errorf("a key that is turned off still raises an alarm: %+v", s.Alarms)
+	if hasAlarm(AlarmSetup) {
+		t.Error("a key that is turned off still raises an alarm")
 	}
 }

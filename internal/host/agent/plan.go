@@ -17,7 +17,6 @@ type Cause string
 const (
 	causeTPMChanged       Cause = "the TPM has changed since the last renewal, so the disk was copied or the motherboard was replaced"
 	causeDamaged          Cause = "installed files are damaged"
-	CauseExpired          Cause = "the certificate has expired"
 	causeRevoked          Cause = "the certificate was revoked"
 	causeConfigChanged    Cause = "the configuration has changed"
 	causeJoin             Cause = "a join has changed the certificate"
@@ -88,17 +87,13 @@ func planRenewal(desired desiredState, s *State, now time.Time) (next Plan) {
 			earliest = latest(earliest, now.Add(reloadRecheckInterval))
 		}
 		repeatAt := func(cause Cause) time.Time { return h.lastRenewed[Reason{cause, c.Name}].Add(minRepeatInterval) }
-		damageCause := causeDamaged
-		if c.Serial != "" && now.After(c.NotAfter) { // the key of an expired certificate is not unsealed, which counts as damage
-			damageCause = CauseExpired
-		}
 		for _, rule := range []struct {
 			cause   Cause
 			applies bool
 			at      time.Time
 		}{
 			{causeTPMChanged, applied.AK != "" && desired.akName != "" && applied.AK != desired.akName, repeatAt(causeTPMChanged)},
-			{damageCause, c.damaged, repeatAt(damageCause)},
+			{causeDamaged, c.damaged, repeatAt(causeDamaged)},
 			{causeRevoked, c.revoked, now},
 			{causeConfigChanged, applied.Configuration != desired.configFingerprint, now},
 			{causeTrustChanged, c.trustChanged, repeatAt(causeTrustChanged)},

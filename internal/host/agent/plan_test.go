@@ -60,7 +60,6 @@ func TestPlanRenewal(t *testing.T) {
 		"no TPM on record":       {func() { h.appliedConfigs["web"] = appliedConfig{Configuration: "c"} }, regular},
 
 		"damaged":              {func() { web.damaged = true }, want{0, causeDamaged, ""}},
-		"expired":              {func() { web.damaged, web.Serial, web.NotAfter = true, "01", now.Add(-hour) }, want{0, CauseExpired, ""}},
 		"other CAs":            {func() { web.trustChanged = true }, want{0, causeTrustChanged, ""}},
 		"a stale service":      {func() { web.serviceStale = true }, want{0, causeStaleService, ""}},
 		"wrong certificate":    {func() { web.wrongCertServed = true }, want{0, causeWrongCertificate, ""}},

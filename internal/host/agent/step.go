@@ -74,7 +74,7 @@ func (a *Agent) describeFailure(err error) *Failure {
 	}
 	return &Failure{
 		Step: step.ErrorOf(err).Step, RolledBack: step.ErrorOf(err).RolledBack, Rule: string(step.RuleOf(err)),
-		Message: err.Error(), Hint: a.Hint(err), Refused: resultOf(err) == RenewalRefused,
+		Message: err.Error(), Hint: a.Hint(err), Refused: resultOf(err) == RenewalRefused, Restricted: IsRestricted(err),
 	}
 }
 

@@ -252,12 +252,11 @@ func TestExpiredCertificateIsLoggedAsExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t)
 		h.issuedAt = time.Now().Add(-48 * time.Hour)
-		h.earlyCause = agent.CauseExpired
 		h.renewResult = unreachableError
 		h.runDaemon(Daemon{}, func() { advanceTime(time.Minute) })
 		log := h.log.String()
 		for text, want := range map[string]bool{
-			`msg="renewing now"`: true, "a certificate expired at 1999-12-3": true, "renewing early": false, "valid until": false,
+			"a certificate expired at 1999-12-3": true, "renewing early": false, "valid until": false,
 		} {
 			if strings.Contains(log, text) != want {
 				t.Errorf("log contains %q: %t, want %t:\n%s", text, !want, want, log)

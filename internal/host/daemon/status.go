@@ -49,11 +49,7 @@ func (d *Daemon) publishStatus(status *agent.Status, next, now time.Time) {
 		cause = ""
 	}
 	if cause != "" && cause != d.loggedEarlyCause {
-		message := "renewing early"
-		if cause == agent.CauseExpired {
-			message = "renewing now"
-		}
-		d.Log.Warn(message, "cause", string(cause), "certificates", certificates)
+		d.Log.Warn("renewing early", "cause", string(cause), "certificates", certificates)
 	}
 	d.loggedEarlyCause = cause
 	line := d.statusLine(status, next, now)

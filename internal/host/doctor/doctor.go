@@ -49,6 +49,8 @@ type Result struct {
 	Status  Status `json:"status"`
 	Message string `json:"seen"`
 	Hint    string `json:"remedy,omitempty"`
+
+	isRestriction bool // whether the result reports that OpenBao restricts this host
 }
 
 // Check is a named diagnostic that Doctor can run.

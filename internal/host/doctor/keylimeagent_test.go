@@ -40,6 +40,11 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 		h.units[0].Enabled = false
 		h.wantResult("keylime-units", Warning, "keylime_agent.service: the unit is not enabled")
 	},
+	"keylime-agent-pins": func(t *testing.T) {
+		h := newKeylimeAgentHost(t, keylime.Agent)
+		h.writeFile("var/lib/omen-agent/state/status.json", `{"login_key": "required"}`, 0o600)
+		h.wantResult("keylime-agent-pins", Warning, "has no systemd unit")
+	},
 	"keylime-agent-address": func(t *testing.T) {
 		const check, remote = "keylime-agent-address", "registrar_ip = \"10.10.2.62\"\n"
 		h := newKeylimeAgentHost(t, keylime.Agent)

@@ -136,7 +136,7 @@ func checkHostEnrolled(ctx context.Context, env *checkEnv) []Result {
 	}
 	switch {
 	case l.restriction != nil:
-		return problemResult(l.session.Host, agent.RestrictionHint, "%v", l.restriction)
+		return []Result{{Subject: l.session.Host, Status: Problem, Message: l.restriction.Error(), Hint: agent.RestrictionHint, isRestriction: true}}
 	case l.err != nil:
 		return notApplicable("the login failed at an earlier step")
 	case l.session.Metadata["boot"] == "":

@@ -6,14 +6,13 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
 )
 
 // dropHintsOfConsequences removes the hints that cannot help if a check has found a restriction.
 func (env *checkEnv) dropHintsOfConsequences(results []Result) {
-	cause := slices.IndexFunc(results, func(r Result) bool { return r.Hint == agent.RestrictionHint })
+	cause := slices.IndexFunc(results, func(r Result) bool { return r.isRestriction })
 	if cause < 0 {
 		return
 	}
@@ -28,7 +27,7 @@ func (env *checkEnv) dropHintsOfConsequences(results []Result) {
 func followsFromRestriction(r Result, state *agent.State) bool {
 	switch r.Check {
 	case "last-renewal":
-		return !state.Interrupted && state.Failure != nil && state.Failure.Hint == agent.RestrictionHint
+		return !state.Interrupted && state.Failure != nil && state.Failure.Restricted
 	case "secrets":
 		return slices.ContainsFunc(state.Secrets, func(s secrets.Status) bool {
 			return s.Name == r.Subject && len(s.Keys) == 0 && s.Failure == nil
@@ -36,10 +35,6 @@ func followsFromRestriction(r Result, state *agent.State) bool {
 	case "units":
 		return r.Status == Warning && slices.ContainsFunc(state.Certificates, func(c agent.Certificate) bool {
 			return c.Service == r.Subject && c.NeedsAttestation(state.Time)
-		})
-	case "unseal-service": // the unit fails for the key of an expired certificate
-		return r.Hint == unsealFailedHint && slices.ContainsFunc(state.Certificates, func(c agent.Certificate) bool {
-			return c.KeyPlace == install.KeySealed && c.NeedsAttestation(state.Time)
 		})
 	case "sinks":
 		return slices.ContainsFunc(state.Sinks, func(s agent.SinkStatus) bool {

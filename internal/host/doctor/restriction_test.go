@@ -20,7 +20,7 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 		return agent.Certificate{Certificate: installed, Service: name + ".service", Config: &config.Certificate{Profile: profile}}
 	}
 	state := &agent.State{Time: now, Status: &agent.Status{
-		Record: agent.Record{Failure: &agent.Failure{Hint: agent.RestrictionHint}},
+		Record: agent.Record{Failure: &agent.Failure{Restricted: true}},
 		Certificates: []agent.Certificate{
 			certificate("expired", config.General, -time.Hour), certificate("valid", config.General, time.Hour), certificate("agent", keylime.Agent, -time.Hour),
 		},
@@ -47,7 +47,7 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 		{check: "units", subject: "valid.service", keepsHint: true},
 		{check: "disk", keepsHint: true},
 	} {
-		results := []Result{{Hint: agent.RestrictionHint}, {Check: tc.check, Subject: tc.subject, Status: Warning, Hint: "hint"}}
+		results := []Result{{isRestriction: true}, {Check: tc.check, Subject: tc.subject, Status: Warning, Hint: "hint"}}
 		env.dropHintsOfConsequences(results[1:])
 		if results[1].Hint == "" {
 			t.Errorf("%+v: the hint was dropped without a restriction", tc)
@@ -55,27 +55,6 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 		env.dropHintsOfConsequences(results)
 		if (results[1].Hint != "") != tc.keepsHint {
 			t.Errorf("%+v: the hint is %q", tc, results[1].Hint)
-		}
-	}
-}
-
-func TestRestrictionExplainsOnlyFailedUnsealOfExpiredKey(t *testing.T) {
-	now := time.Now()
-	expired := install.Certificate{Serial: "01", KeyPlace: install.KeySealed, NotAfter: now.Add(-time.Hour)}
-	for name, tc := range map[string]struct {
-		installed install.Certificate
-		hint      string
-		want      bool
-	}{
-		"expired":       {expired, unsealFailedHint, true},
-		"masked unit":   {expired, "unmask it", false},
-		"valid":         {install.Certificate{Serial: "01", KeyPlace: install.KeySealed, NotAfter: now.Add(time.Hour)}, unsealFailedHint, false},
-		"not installed": {install.Certificate{}, unsealFailedHint, false},
-	} {
-		certificate := agent.Certificate{Certificate: tc.installed, Config: &config.Certificate{Profile: config.General}}
-		state := &agent.State{Time: now, Status: &agent.Status{Certificates: []agent.Certificate{certificate}}}
-		if got := followsFromRestriction(Result{Check: "unseal-service", Hint: tc.hint}, state); got != tc.want {
-			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }

@@ -109,8 +109,9 @@ func RuleOf(err error) attest.Rule {
 // Failure is the JSON form of an error, as stored in status.json and shown by "omen-agent status".
 type Failure struct {
 	Step       Step   `json:"step"`
-	Rule       string `json:"rule,omitempty"`    // rule under which the auth method rejected the login
-	Refused    bool   `json:"refused,omitempty"` // whether OpenBao rejected the request, with or without a rule
+	Rule       string `json:"rule,omitempty"`       // rule under which the auth method rejected the login
+	Refused    bool   `json:"refused,omitempty"`    // whether OpenBao rejected the request, with or without a rule
+	Restricted bool   `json:"restricted,omitempty"` // whether the cause is a restriction
 	Message    string `json:"message"`
 	Hint       string `json:"remedy,omitempty"`
 	RolledBack bool   `json:"rolled_back"`
