@@ -146,7 +146,6 @@ func (*statusCommand) Run(inv *invocation, a *agent.Agent) error {
 	if err != nil {
 		return err
 	}
-	status.Warnings = append(status.Warnings, a.ConflictingJobs(inv.ctx)...)
 	return printResult(inv, status, func(w io.Writer, s *agent.Status) {
 		printStatus(columnWriter{w: w}, s, time.Now())
 	})

@@ -15,6 +15,7 @@ type reportCommand struct{}
 
 // Run sends the host's report to OpenBao and prints the reported state of each certificate.
 func (*reportCommand) Run(inv *invocation, a *agent.Agent) error {
+	defer a.WakeDaemon() // the daemon reports the end of a fault only if it has seen that fault
 	result, err := a.Report(inv.ctx)
 	if err != nil {
 		return err

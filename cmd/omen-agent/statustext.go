@@ -19,7 +19,7 @@ import (
 // printStatus prints the output of "omen-agent status", with the most urgent information first.
 func printStatus(writer columnWriter, s *agent.Status, now time.Time) {
 	writer.writeLevel(s.Level)
-	printAlarms(writer, s)
+	printAlarms(writer, s, now)
 	if s.Host != "" {
 		writer.writeRow("host", s.Host)
 	}
@@ -51,25 +51,23 @@ func printStatus(writer columnWriter, s *agent.Status, now time.Time) {
 	for _, warningText := range s.Warnings {
 		writer.writeRow("warning", warningText)
 	}
-	printLastFailure(writer, s)
 }
 
-// printAlarms prints the alarms by urgency. A restriction of this host comes first, because it causes
-// other alarms.
-func printAlarms(writer columnWriter, s *agent.Status) {
-	isCause := func(a agent.Alarm) bool { return s.Restriction != "" && a.Kind == agent.AlarmRestriction }
-	for _, a := range s.Alarms {
-		if isCause(a) {
-			writer.writeRow("", formatAlarm(a))
-		}
-	}
-	for _, a := range s.Alarms {
-		if !isCause(a) {
-			writer.writeRow("", formatAlarm(a))
-		}
+// printAlarms prints the causes with their hints, and then the other alarms by urgency.
+func printAlarms(writer columnWriter, s *agent.Status, now time.Time) {
+	causes, effects := s.CausesAndEffects(now)
+	label := ""
+	for _, a := range causes {
+		writer.writeRow("", formatAlarm(a))
+		label = "alarms"
 	}
 	if s.Restriction != "" {
 		writer.writeRow("hint", agent.RestrictionHint)
+	}
+	printLastFailure(writer, s)
+	for _, a := range effects {
+		writer.writeRow(label, formatAlarm(a))
+		label = ""
 	}
 }
 
@@ -137,11 +135,11 @@ func printRenewalTimes(writer columnWriter, s *agent.Status, now time.Time) {
 }
 
 func printLastFailure(writer columnWriter, s *agent.Status) {
-	if s.Failure == nil {
+	if s.Failure == nil || s.IsFailureRestriction() {
 		return
 	}
 	writer.writeRow("last attempt", fmt.Sprintf("%s failed: %s", formatTime(s.LastAttempt), s.Failure.Message))
-	if s.Failure.Hint != "" && s.Failure.Hint != agent.RestrictionHint { // printAlarms prints that hint while it applies
+	if s.Failure.Hint != "" && !s.Failure.Restricted { // the hint for a restriction applies only while that lasts
 		writer.writeRow("hint", strings.TrimSuffix(s.Failure.Hint, "."))
 	}
 }

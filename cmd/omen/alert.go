@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"funlab.casa/omen/internal/operator/jobs"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -67,7 +68,16 @@ func (c *statusCommand) sendAlert(s *session, level alarm.Level, reason string) 
 	command.Stderr = s.stderr
 	command.WaitDelay = time.Second
 	// A background child of a program that has succeeded may keep its output open.
-	if output, err := command.Output(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+	output, err := command.Output()
+	isLost := err != nil && !errors.Is(err, exec.ErrWaitDelay)
+	if isLost {
 		termsafe.Fprintf(s.stderr, "omen: cannot send the alert with %s: %s\n", c.Alert, termsafe.WithOutput(err, string(output)))
+	}
+	s.recordAlert(isLost)
+}
+
+func (s *session) recordAlert(isLost bool) {
+	if err := jobs.RecordAlert(isLost); err != nil {
+		termsafe.Fprintf(s.stderr, "omen: cannot record whether the alert was sent: %s\n", err)
 	}
 }

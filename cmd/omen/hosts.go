@@ -13,10 +13,12 @@ import (
 
 	"funlab.casa/omen/attest/bootpolicy"
 	hostreport "funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termcolor"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/termwrap"
@@ -34,8 +36,9 @@ type hostsCommand struct {
 
 // Help returns the long description for "omen hosts --help".
 func (*hostsCommand) Help() string {
-	return `In a terminal, the table has the main columns, followed by each refused login, certificate, boot and version
-that needs attention. "omen status" also says what to do about them.`
+	return `In a terminal, the table has the main columns, followed by what "omen status" finds about these hosts.
+Piped output has all columns. The findings about hosts with an alarm, a refused login or a missed check-in
+then go to standard error.`
 }
 
 // maxHostsForExpiryLookup is the number of hosts above which "omen hosts" skips looking up
@@ -49,7 +52,8 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	if err := c.checkPKI(s, bao, hosts); err != nil {
 		return err
 	}
-	if c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= maxHostsForExpiryLookup {
+	hasCertificates := c.Ends || c.Problems || c.EndsWithin > 0 || len(hosts) <= maxHostsForExpiryLookup
+	if hasCertificates {
 		snapshot.LoadCertificates(bao, hosts)
 	} else {
 		termsafe.Fprintf(s.stderr, "omen: certificate expiry is not shown for %d hosts: add --expires to look it up\n", len(hosts))
@@ -71,17 +75,48 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Wide && termcolor.IsTerminal(s.stdout) {
 		s.stdout = termwrap.NewWriter(s.stdout, math.MaxInt) // wrapping would destroy the columns
 	}
-	return showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*snapshot.Host) {
+	isSummary := termcolor.IsTerminal(s.stdout) && !c.Wide && len(hosts) > 0
+	findings := s.findingsForList(bao.Child(), hosts, isSummary, hasCertificates)
+	err := showResultOrError(s, bao, hosts, func(w io.Writer, hosts []*snapshot.Host) {
 		if len(hosts) == 0 && c.EndsWithin > 0 {
 			termsafe.Fprintf(w, "no hosts found with a certificate that expires within %s\n", fleet.FormatLifetime(time.Duration(c.EndsWithin)))
 			return
 		}
-		if termcolor.IsTerminal(w) && !c.Wide && len(hosts) > 0 {
-			printHostSummaries(w, hosts, now)
+		if isSummary {
+			printHostSummaries(w, hosts, findings, now)
 			return
 		}
 		printHosts(w, hosts, now)
 	})
+	if err != nil || isSummary {
+		return err
+	}
+	return termcolor.PrintJSONOrTable(s.stderr, false, findings, printMessages)
+}
+
+// findingsForList assesses all hosts for a summary whose certificates are loaded, and otherwise only the hosts
+// whose records suggest a finding.
+func (s *session) findingsForList(bao *openbao.Client, hosts []*snapshot.Host, isSummary, hasCertificates bool) []*health.Finding {
+	if !isSummary || !hasCertificates {
+		hosts = lists.Filter(hosts, func(h *snapshot.Host) bool { return condition.NeedsAssessment(h.Host, time.Now()) })
+	}
+	if len(hosts) == 0 || s.cli.Output == "json" || bao.Err() != nil {
+		return nil
+	}
+	if !hasCertificates {
+		snapshot.LoadCertificates(bao, hosts)
+	}
+	return s.assessHosts(bao, hosts, s.readFleetIfUsable())
+}
+
+// readFleetIfUsable returns the default fleet file, or nil. A list of hosts must also work without that file.
+func (s *session) readFleetIfUsable() *fleet.Fleet {
+	file, err := s.readOptionalFleet("")
+	if err != nil {
+		termsafe.Fprintf(s.stderr, "omen: the hosts are not compared with the fleet file: %s\n", err)
+		return nil
+	}
+	return file
 }
 
 // checkPKI checks that the PKI mounts are readable. Unreadable mounts are an error if the hosts are
@@ -106,7 +141,8 @@ func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*snapsh
 func showProblems(s *session, bao *openbao.Client, hosts []*snapshot.Host) error {
 	var messages map[string][]string
 	if len(hosts) > 0 {
-		messages = health.Assess(snapshot.ForHosts(bao, hosts, nil), nil).ByHost()
+		file := s.readFleetIfUsable()
+		messages = health.Assess(snapshot.ForHosts(bao, hosts, file), file).ByHost()
 	}
 	hosts = slices.DeleteFunc(hosts, func(h *snapshot.Host) bool {
 		h.Problems = messages[h.Name]

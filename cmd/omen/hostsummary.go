@@ -3,13 +3,13 @@
 package main
 
 import (
-	"fmt"
+	"cmp"
 	"io"
 	"slices"
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
-	hostreport "funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/observed"
@@ -19,7 +19,11 @@ import (
 )
 
 // printHostSummaries prints "omen hosts" for a terminal: a narrow table, and below it what needs attention.
-func printHostSummaries(w io.Writer, hosts []*snapshot.Host, now time.Time) {
+func printHostSummaries(w io.Writer, hosts []*snapshot.Host, findings []*health.Finding, now time.Time) {
+	hasFinding := map[string]bool{}
+	for _, f := range findings {
+		hasFinding[f.Host] = true
+	}
 	hasKeylime := slices.ContainsFunc(hosts, func(h *snapshot.Host) bool { return h.Keylime != nil })
 	heading := "NAME\tSTATE\tLAST SEEN\tEXPIRES\tCERTIFICATES"
 	if hasKeylime {
@@ -27,20 +31,36 @@ func printHostSummaries(w io.Writer, hosts []*snapshot.Host, now time.Time) {
 	}
 	termsafe.Fprintf(w, "%s\n", termsafe.Text(heading))
 	for _, h := range hosts {
-		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\t%s", h.Name, paintState(w, h), formatLastLogin(h, now), summarizeExpiry(h, now), summarizeCertificates(h, now))
+		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\t%s", h.Name, paintState(w, h), formatLastLogin(h, now), summarizeExpiry(h, now), summarizeCertificates(h, hasFinding[h.Name]))
 		if hasKeylime {
 			termsafe.Fprintf(w, "\t%s", keylimeState(h))
 		}
 		termsafe.Fprintf(w, "\n")
 	}
 	separator := "\n"
+	if len(findings) > 0 {
+		termsafe.Fprintf(w, "\n")
+		printMessages(w, findings)
+		separator = ""
+	}
 	for _, h := range hosts {
 		label := termcolor.Paint(w, termcolor.Yellow, h.Name)
-		for _, line := range attentionLines(h, now) {
+		for _, line := range attentionLines(h) {
 			termsafe.Fprintf(w, "%s%s\t%s\n", termsafe.Text(separator), label, line)
 			label = ""
 			separator = ""
 		}
+	}
+}
+
+// printMessages prints findings without their advice.
+func printMessages(w io.Writer, findings []*health.Finding) {
+	for _, g := range groupFindings(findings) {
+		subject, suffix := cmp.Or(g.Host, "OpenBao"), ""
+		if len(g.hosts) > 1 {
+			subject, suffix = termsafe.Count(len(g.hosts), "host"), " Hosts: "+abbreviateList(g.hosts)
+		}
+		termsafe.Fprintf(w, "%s\t%s\n", termcolor.Paint(w, termcolor.Yellow, subject), g.Message+suffix)
 	}
 }
 
@@ -58,15 +78,15 @@ func summarizeExpiry(h *snapshot.Host, now time.Time) string {
 	}
 }
 
-// summarizeCertificates says "in use" only if a service presents a certificate, and no certificate needs attention.
-func summarizeCertificates(h *snapshot.Host, now time.Time) string {
+// summarizeCertificates says "in use" only if a service presents a certificate, and the host has no finding.
+func summarizeCertificates(h *snapshot.Host, hasFinding bool) string {
 	has := func(condition func(*snapshot.Certificate) bool) bool {
 		return slices.ContainsFunc(h.Certificates, condition)
 	}
 	switch {
 	case len(h.Certificates) == 0:
 		return "-"
-	case has(func(c *snapshot.Certificate) bool { return needsAttention(c, now) }):
+	case hasFinding:
 		return "see below"
 	case has(func(c *snapshot.Certificate) bool { return c.State == "" }):
 		return "issued"
@@ -74,12 +94,6 @@ func summarizeCertificates(h *snapshot.Host, now time.Time) string {
 		return "in use"
 	}
 	return "installed"
-}
-
-func needsAttention(c *snapshot.Certificate, now time.Time) bool {
-	isExpired := !c.NotAfter.IsZero() && c.NotAfter.Before(now)
-	isUnused := c.State == hostreport.NotServed || c.Observed.IsFault() || c.Observed == observed.Stopped
-	return !c.MayBeValid() || isExpired || isUnused || c.Unrecorded || c.Revoked || c.UninstalledSerial != ""
 }
 
 // bootNeedsAttention ignores a host that only lacks Secure Boot, because every fleet monitors that.
@@ -94,20 +108,9 @@ func bootNeedsAttention(h *snapshot.Host) bool {
 }
 
 // attentionLines describes what the columns of the narrow table leave out, unless it is as expected.
-func attentionLines(h *snapshot.Host, now time.Time) (lines []string) {
-	if h.IsRestricted() {
-		lines = append(lines, "restricted: "+h.Keylime.Restriction)
-	}
-	if refusal := h.LastRefusal; refusal != nil {
-		lines = append(lines, fmt.Sprintf("login refused %s: %s", formatAgo(refusal.At, now), refusal.Rule))
-	}
+func attentionLines(h *snapshot.Host) (lines []string) {
 	if bootNeedsAttention(h) {
 		lines = append(lines, "boot: "+formatBootVerdict(h))
-	}
-	for _, c := range h.Certificates {
-		if needsAttention(c, now) {
-			lines = append(lines, c.Name+" "+formatExpiry(c, now)+formatCertificateState(c))
-		}
 	}
 	if order, known := planner.CompareVersions(formatAgentVersion(h), version); known && order < 0 {
 		lines = append(lines, "omen-agent "+formatAgentVersion(h)+" is older than omen")

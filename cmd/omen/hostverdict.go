@@ -26,7 +26,7 @@ func printHost(w io.Writer, o hostOutput, now time.Time) {
 
 // printVerdict prints the most urgent finding with its next step, and then the other findings.
 func printVerdict(r rowWriter, o hostOutput) {
-	findings := slices.Clone(o.Findings)
+	findings := slices.DeleteFunc(slices.Clone(o.Findings), (*health.Finding).IsRepeated)
 	slices.SortStableFunc(findings, func(a, b *health.Finding) int { return cmp.Compare(rank(a), rank(b)) })
 	advice := adviceList{findings: findings}
 	if len(findings) == 0 || findings[0].IsNote() {

@@ -64,8 +64,11 @@ func TestGoldenScreens(t *testing.T) {
 		{Certificate: "verifier", CommonName: "bao.example.test", NotAfter: now, Observed: observed.InUse, StartedUnit: "keylime_verifier.service"},
 		{Certificate: "verifier-client", CommonName: "bao.example.test", NotAfter: now},
 	}}
+	findings := append(violationFindings(), &health.Finding{Level: health.Problem, Host: "web4", Message: "The certificate for nginx is " + observed.Failed.Label() + "."})
 	for name, show := range map[string]func(io.Writer){
-		"hosts":        func(w io.Writer) { printHostSummaries(w, []*snapshot.Host{violator, attested, healthy, failed}, now) },
+		"hosts": func(w io.Writer) {
+			printHostSummaries(w, []*snapshot.Host{violator, attested, healthy, failed}, findings, now)
+		},
 		"host-healthy": func(w io.Writer) { printHost(w, hostOutput{HostDetail: &snapshot.HostDetail{Host: *healthy}}, now) },
 		"host-failing": func(w io.Writer) {
 			printHost(w, hostOutput{&snapshot.HostDetail{Host: *violator}, violationFindings()}, now)

@@ -6,8 +6,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"slices"
-	"strconv"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/health"
@@ -30,7 +28,7 @@ type statusCommand struct {
 func (*statusCommand) Help() string {
 	return `Checks everything that a renewal depends on: OpenBao's addresses and listener certificates, the plugin,
 roles, policies, issuers, CRLs, secrets and each host's report. It changes nothing. Run it as root on each
-OpenBao node to also check that node's plugin binary and auto-unseal.
+OpenBao node to also check that node's plugin binary, auto-unseal, backups and alerts.
 
 The exit code is 0 if every host's next renewal is expected to succeed, and 4 if OpenBao is unreachable. It
 is 10 if there is a problem or a warning, or if something could not be checked.`
@@ -38,6 +36,9 @@ is 10 if there is a problem or a warning, or if something could not be checked.`
 
 // Run checks the health of the fleet.
 func (c *statusCommand) Run(s *session) error {
+	if c.Alert == "" {
+		s.recordAlert(false)
+	}
 	finish := c.alertOnInterrupt(s)
 	result, err := c.assess(s)
 	if interruptErr := finish(); interruptErr != nil {
@@ -80,20 +81,7 @@ func (c *statusCommand) assess(s *session) (*health.Report, error) {
 // printStatus prints each distinct finding once, with all affected hosts, followed by a summary and
 // the notes.
 func printStatus(w io.Writer, r *health.Report) {
-	type key struct {
-		level                  health.Level
-		message, hint, command string
-	}
-	keyOf := func(f *health.Finding) key { return key{f.Level, f.Message, f.Hint, f.ForHosts().Command} }
-	hosts := map[key][]string{}
-	for _, f := range r.Findings {
-		hosts[keyOf(f)] = append(hosts[keyOf(f)], f.Host)
-	}
-	for _, f := range r.Findings {
-		if affected := hosts[keyOf(f)]; affected[0] == f.Host && !f.IsNote() {
-			printFinding(w, f, slices.Compact(affected))
-		}
-	}
+	printHealthFindings(w, r.Findings)
 	switch {
 	case r.Hosts == 0 && r.OK:
 		termsafe.Fprintf(w, "%s It has no hosts yet.\n", termcolor.Paint(w, termcolor.Green, "OpenBao is healthy."))
@@ -111,36 +99,5 @@ func printStatus(w io.Writer, r *health.Report) {
 	if r.Boot.CouldUseSigned > 0 {
 		termsafe.Fprintf(w, "note: No boot policy on %s, of which %d could use boot = \"signed\".\n", termsafe.Count(r.Boot.WithoutPolicy, "host"), r.Boot.CouldUseSigned)
 	}
-	for _, f := range r.Findings {
-		if f.IsNote() {
-			termsafe.Fprintf(w, "note: %s\n", strings.TrimSpace(f.Message+" "+f.Hint+" "+f.Command))
-		}
-	}
-}
-
-func findingColor(level health.Level) termcolor.Color {
-	if level == health.Problem {
-		return termcolor.Red
-	}
-	return termcolor.Yellow
-}
-
-func printFinding(w io.Writer, f *health.Finding, hosts []string) {
-	subject := f.Host
-	switch {
-	case f.Host == "":
-		subject = "OpenBao"
-	case len(hosts) > 1:
-		subject = strconv.Itoa(len(hosts)) + " hosts"
-	}
-	termsafe.Fprintf(w, "%s\t%s\t%s\n", subject, termcolor.Paint(w, findingColor(f.Level), f.Label()), f.Message)
-	if len(hosts) > 1 {
-		termsafe.Fprintf(w, "\t\tHosts: %s\n", abbreviateList(hosts))
-	}
-	if f.Hint != "" {
-		termsafe.Fprintf(w, "\t\t%s\n", termsafe.Lines(f.Hint, "\t\t"))
-	}
-	if f.Command != "" {
-		termsafe.Fprintf(w, "\t\t%s\n", f.ForHosts(hosts...).LabeledCommand())
-	}
+	printNotes(w, r.Findings)
 }

@@ -18,7 +18,8 @@ if [ "$1" = purge ]; then
 	rm -f /var/lib/omen/.auto-unseal.json.new-* "$units"/omen-auto-unseal.service.d/.openbao.conf.new-* # temporary files of an interrupted setup
 	rm -f "$shares_file" "$units"/*.service.wants/omen-auto-unseal.service "$units/omen-auto-unseal.service.d/openbao.conf"
 	rm -f "$units/timers.target.wants/omen-status.timer" "$units/timers.target.wants/omen-backup.timer" # the snapshots stay
-	for dir in /var/lib/omen "$units/omen-auto-unseal.service.d"; do
+	rm -f /var/lib/omen-status/alert-failed
+	for dir in /var/lib/omen /var/lib/omen-status "$units/omen-auto-unseal.service.d"; do
 		[ ! -d "$dir" ] || rmdir --ignore-fail-on-non-empty "$dir"
 	done
 fi

@@ -131,10 +131,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports that Keylime has stopped attesting a host"
           runbook: docs/reference/metrics.md#omenhostnotattested
-      # omen-agent has raised the alarm `secret`, `quarantine`, `restriction`, `login-key`, `verifier` or
-      # `duplicate-agent`. Run `omen-agent status` on the host for the reason.
+      # omen-agent has raised an alarm that no other alert covers. Run `omen-agent status` on the host
+      # for the reason.
       - alert: OmenAlarm
-        expr: omen_alarm_level{kind=~"secret|quarantine|restriction|login-key|verifier|duplicate-agent"} >= 2
+        # A new kind of alarm must fire by default, so this rule lists only the exceptions.
+        expr: |
+          omen_alarm_level{kind!~"expiry|ca|renewal|unproven|clock|tpm-lockout|attestation|served|key"} >= 2
+            or (omen_alarm_level{kind="served"} >= 2 unless on (instance, job) omen_certificate_served == 0)
+            or (omen_alarm_level{kind="key"} >= 2 unless on (instance, job) omen_certificate_key_given_out == 0)
+            or omen_alarm_level{kind="crl"} >= 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has raised the alarm {{ $labels.kind }}"

@@ -30,6 +30,7 @@ type facts struct {
 	local    []Alarm                 // from [Agent.LocalChecks]
 
 	confinement *Confinement
+	otherJobs   []string // from [Agent.ConflictingJobs]
 }
 
 // Health returns the Status with all alarms. It probes the services, but changes nothing and does not
@@ -70,6 +71,7 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 	}
 	a.observeSecrets(ctx, f)
 	f.confinement = a.Confinement(ctx, s)
+	f.otherJobs = a.ConflictingJobs(ctx)
 	if a.LocalChecks != nil {
 		f.local = a.LocalChecks(ctx, s)
 	}

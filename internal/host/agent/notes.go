@@ -16,4 +16,18 @@ func (s *State) assessNotes(f *facts) {
 	if f.confinement != nil && f.confinement.Err != nil {
 		s.note(alarm.NoteUnconfined, "the login key does not confine the Keylime agent: "+joinHints(f.confinement.Err.Error(), PinsHint))
 	}
+	for _, c := range s.Certificates {
+		if probe := f.services[c.Name].probe; probe != nil && probe.LacksIntermediate {
+			s.note(alarm.NoteLeafOnly, c.Name+": the service sends no intermediate CA, so clients that trust only the root reject it")
+		}
+	}
+	for _, secret := range s.Secrets {
+		if secret.DroppedKeys != "" {
+			s.note(alarm.NoteDroppedKey, "secret "+secret.Name+": its latest value no longer has "+secret.DroppedKeys+
+				`. If the service needs that, see "Restore an earlier value" in the manual`)
+		}
+	}
+	for _, job := range f.otherJobs {
+		s.note(alarm.NoteOtherJob, job)
+	}
 }

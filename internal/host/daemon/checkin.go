@@ -40,6 +40,9 @@ const (
 	secretsCheckInJitter      = report.SecretsCheckInInterval - secretsCheckInMinInterval
 )
 
+// requestJitter spreads the reports of hosts that notice the same change.
+const requestJitter = 15 * time.Second
+
 // CheckInLoop checks in with OpenBao at least every hour, or every ten minutes if the host has
 // secrets. It runs concurrently with a [Daemon]. Failures are logged and never block a renewal.
 type CheckInLoop struct {
@@ -51,6 +54,8 @@ type CheckInLoop struct {
 	host           CheckInClient
 	retry          *retryPolicy
 	due            time.Duration // time of the next check-in, as measured by Clock.Elapsed
+	notBefore      time.Duration // earliest time of a requested check-in
+	endedAt        time.Time     // when the last check-in ended
 }
 
 // checkInRequest is the message that SetHost and RequestSoon send to the loop.
@@ -71,7 +76,8 @@ func (c *CheckInLoop) SetHost(host CheckInClient) {
 	sendLatest(c.requests, checkInRequest{host: host})
 }
 
-// RequestSoon schedules a check-in within a minute, unless the loop is backing off after a failure.
+// RequestSoon schedules a check-in within seconds, but at most one a minute. It does not end the backoff
+// after a failure.
 func (c *CheckInLoop) RequestSoon() { sendLatest(c.requests, checkInRequest{c.configuredHost, true}) }
 
 // Run performs check-ins until ctx is canceled.
@@ -96,8 +102,10 @@ func (c *CheckInLoop) handleRequest(req checkInRequest) {
 	if req.host != c.host {
 		c.switchHost(req.host)
 	}
-	if req.soon && c.retry.lastError == "" {
-		c.due = min(c.due, c.clock.Elapsed()+minAttemptInterval)
+	// A renewal that has succeeded since shows that the cause of the backoff is gone.
+	isBackingOff := c.retry.lastError != "" && !c.host.LastLogin().After(c.endedAt)
+	if req.soon && !isBackingOff {
+		c.due = min(c.due, max(c.notBefore, c.clock.Elapsed()+randomDuration(requestJitter)))
 	}
 }
 
@@ -136,7 +144,10 @@ func (c *CheckInLoop) checkIn(ctx context.Context) {
 		c.schedule(0)
 		return
 	}
-	if err := c.host.CheckIn(ctx); err != nil && ctx.Err() == nil {
+	c.notBefore = c.clock.Elapsed() + minAttemptInterval
+	err := c.host.CheckIn(ctx)
+	c.endedAt = c.clock.Now()
+	if err != nil && ctx.Err() == nil {
 		c.due = c.clock.Elapsed() + c.retry.recordFailure(c.log, err, 0)
 		return
 	}

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/alarm"
 )
 
 // fakeCheckInClient is a CheckInClient that records the time of each check-in.
@@ -118,8 +121,23 @@ func TestRequestSoonRespectsBackoff(t *testing.T) {
 					t.Errorf("checked in at %v", client.checkIns)
 				}
 			}
+			client.lastLogin = time.Now()
+			c.RequestSoon()
+			advanceTime(requestJitter)
+			if len(client.checkIns) != 2 {
+				t.Errorf("after a successful renewal: checked in at %v", client.checkIns)
+			}
 		})
 	})
+}
+
+func TestFaultOfServiceIsCheckedEveryMinute(t *testing.T) {
+	for kind, want := range map[agent.AlarmKind]time.Duration{agent.AlarmNotServed: time.Minute, agent.AlarmCAExpiry: reconcileInterval} {
+		state := &agent.State{Status: &agent.Status{Alarms: []agent.Alarm{{Kind: kind, Level: alarm.Warning}}}}
+		if got := intervalAfter(state, nil); got != want {
+			t.Errorf("%s: got %s", kind, got)
+		}
+	}
 }
 
 // The ten-minute schedule applies from the start, even before the first successful renewal, and

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/alarm"
 )
 
 // Host inspects and renews the certificates of one host. [agent.Agent] implements it.
@@ -180,13 +181,18 @@ func (d *Daemon) reconcile(ctx context.Context) (next time.Time, interval time.D
 // intervalAfter returns the longest time until the next reconcile pass, given the results of this pass.
 func intervalAfter(state *agent.State, err error) time.Duration {
 	interval := reconcileInterval
-	if state.RecheckSoon || err != nil {
+	if state.RecheckSoon || err != nil || slices.ContainsFunc(state.Alarms, mayEndUnnoticed) {
 		interval = minAttemptInterval
 	}
 	if remaining := state.SecretsKeptFor(); remaining > 0 { // a pass removes the secrets
 		interval = min(interval, remaining)
 	}
 	return interval
+}
+
+// mayEndUnnoticed reports whether an operator can end an alarm without running omen-agent.
+func mayEndUnnoticed(a agent.Alarm) bool {
+	return a.Level >= alarm.Warning && slices.Contains([]agent.AlarmKind{agent.AlarmNotServed, agent.AlarmSecret, agent.AlarmSetup, agent.AlarmMissing}, a.Kind)
 }
 
 // startupDelay returns how much longer to postpone a renewal that was already due when the daemon

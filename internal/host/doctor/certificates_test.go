@@ -136,6 +136,13 @@ var certificateCheckTests = map[string]func(*testing.T){
 		must.OK(t, os.RemoveAll(h.path("run/omen-agent")))
 		h.wantResult("certificate-keys", Problem, "its service cannot read it")
 	},
+	"other-alarms": func(t *testing.T) {
+		h := newHostWithoutTPM(t)
+		h.install("tenant")
+		h.wantOK("other-alarms")
+		h.writeFile("var/lib/omen-agent/state/status.json", `{"login_key": "required"}`, 0o600)
+		h.wantResult("other-alarms", Warning, "login.key is missing")
+	},
 	"last-renewal": func(t *testing.T) {
 		h := newHostWithoutTPM(t)
 		h.install("tenant")

@@ -53,6 +53,8 @@ type Result struct {
 	isRestriction bool // whether the result reports that OpenBao restricts this host
 }
 
+func (r Result) needsAttention() bool { return r.Status == Problem || r.Status == Warning }
+
 // Check is a named diagnostic that Doctor can run.
 type Check struct {
 	Name        string `json:"name"`
@@ -78,7 +80,7 @@ const (
 func Checks() []Check {
 	return slices.Concat(configurationChecks(), tpmChecks(), keyChecks(), serverChecks(), loginChecks(), pkiChecks(),
 		certificateChecks(), keylimeChecks(), systemChecks(), agentUnitChecks(), sideServiceChecks(), alarmChecks(), conflictChecks(),
-		keylimeAgentChecks(), imaChecks(), serviceChecks())
+		keylimeAgentChecks(), imaChecks(), serviceChecks(), otherAlarmsChecks())
 }
 
 // Doctor holds the options for diagnosing a host.
@@ -105,7 +107,11 @@ func (d Doctor) Examine(ctx context.Context) ([]Result, error) {
 	defer env.close()
 	var results []Result
 	for _, c := range checks {
-		results = append(results, c.execute(ctx, env, results)...)
+		found := c.execute(ctx, env, results)
+		if slices.ContainsFunc(found, Result.needsAttention) {
+			env.failedChecks = append(env.failedChecks, c.Name)
+		}
+		results = append(results, found...)
 	}
 	env.dropHintsOfConsequences(results)
 	return results, nil
@@ -142,7 +148,7 @@ func (c Check) execute(ctx context.Context, env *checkEnv, earlierResults []Resu
 	for i := range results {
 		results[i].Check = c.Name
 		results[i].Area = c.Area
-		if results[i].Hint == "" && (results[i].Status == Problem || results[i].Status == Warning) {
+		if results[i].Hint == "" && results[i].needsAttention() {
 			results[i].Hint = c.Hint
 		}
 	}

@@ -30,6 +30,8 @@ type checkEnv struct {
 	agent      *agent.Agent
 	search     conflict.Search
 
+	failedChecks []string // the checks so far that have found a problem or a warning
+
 	state         func() *agent.State
 	identity      atomic.Pointer[host.Identity] // set by the check tpm-ek-certificate
 	cachedSurveys lazy[[]install.Survey]

@@ -48,6 +48,8 @@ type Status struct {
 	Observed observed.State `json:"observed,omitempty"`
 	// KeptFor is the remainder of the [GracePeriod], or 0 if that period is not running.
 	KeptFor time.Duration `json:"-"`
+	// DroppedKeys lists the keys that the previous value had, and that the current value lacks.
+	DroppedKeys string `json:"-"`
 	Record
 }
 
@@ -71,6 +73,9 @@ func (m *Manager) Status(state State) (statuses []Status) {
 		s := Status{Name: secret.Name, State: report.SecretAbsent, Dir: secret.Dir(), Keys: m.listFiles(&secret), Record: state.Secrets[secret.Name]}
 		s.Sealed = len(s.Keys) == 0 && m.needsRestore(secret)
 		s.KeptFor = m.remainingGrace(secret.Name)
+		if p, _, err := m.readProgress(secret.Name); err == nil && len(s.Keys) > 0 {
+			s.DroppedKeys = p.DroppedKeys
+		}
 		switch {
 		case s.Service != nil || s.Failure != nil && !s.Transient:
 			s.State = report.SecretFailed

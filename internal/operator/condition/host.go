@@ -99,3 +99,17 @@ func CheckInInterval(r *openbao.Report) time.Duration {
 func IsSilent(h openbao.Host, now time.Time) bool {
 	return now.Sub(h.LastSeen) > 3*CheckInInterval(h.Report)
 }
+
+// NeedsAssessment reports whether a host's record alone suggests a finding of "omen status". Commands with
+// another purpose assess only such hosts, because an assessment costs about as much as a plan.
+func NeedsAssessment(h openbao.Host, now time.Time) bool {
+	switch {
+	case h.IsBlocked(): // every command shows that already
+		return false
+	case h.LastRefusal != nil:
+		return true
+	case h.Report == nil:
+		return false
+	}
+	return len(h.Report.Alarms) > 0 || IsSilent(h, now)
+}

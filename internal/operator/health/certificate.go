@@ -20,7 +20,7 @@ func (c *checker) checkCertificates(h *host) {
 	_, renewalFails := h.LastReport().Alarm(alarm.KindRenewal)
 	for _, cert := range h.Certificates {
 		if c.isLeftoverRole(h, cert) {
-			c.add(NotChecked, StepSign, h.Name, `Neither %s nor %s uses the PKI role %s. "omen apply --prune" removes it.`, h.Name, c.File.File, cert.Role).isNote = true
+			c.add(NotChecked, StepSign, h.Name, `Neither the host nor %s uses the PKI role %s. "omen apply --prune" removes it.`, c.File.File, cert.Role).isNote = true
 			continue
 		}
 		if h.IsWithheld(cert) {
@@ -28,6 +28,7 @@ func (c *checker) checkCertificates(h *host) {
 		}
 		for _, code := range cert.Conditions(c.Time) {
 			c.addCondition(h, cert, code)
+			h.explainedAlarms = append(h.explainedAlarms, alarmByCondition[code])
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
 			c.add(Problem, StepInstall, h.Name, "A newer certificate for %s was issued, but not installed.", cert.Name).withHostCommand(runline.AgentRenew())
@@ -36,6 +37,12 @@ func (c *checker) checkCertificates(h *host) {
 			c.compareWithRole(h, cert)
 		}
 	}
+}
+
+// alarmByCondition holds the alarm that a host raises for a condition of its certificate.
+var alarmByCondition = map[condition.Code]string{
+	condition.Revoked: alarm.KindRevoked, condition.Missing: alarm.KindMissing, condition.NotServed: alarm.KindNotServed,
+	condition.Expired: alarm.KindExpiry, condition.Expiring: alarm.KindExpiry,
 }
 
 // isLeftoverRole reports whether a PKI role is for a certificate that the host neither has nor should
@@ -65,7 +72,7 @@ func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code conditi
 	case condition.Expiring:
 		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(runline.AgentRenew())
 	case condition.Stopped:
-		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s on %s is %s.", cert.Name, h.Name, cert.Observed.Label()).isNote = true
+		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).isNote = true
 	default:
 		c.add(Problem, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
 	}

@@ -36,6 +36,7 @@ func Assess(s *snapshot.Snapshot, file *fleet.Fleet) *Report {
 	if s.HasAllHosts {
 		c.checkMissingHosts()
 	}
+	c.checkJobs()
 	c.preferRenewalOverSSH()
 	c.withholdRiskyInit()
 	c.explainUnlistedHosts()
@@ -76,6 +77,8 @@ type host struct {
 	*snapshot.Host
 	joinDoc *joindoc.Document // nil unless the host reports a document that OpenBao stores
 	policy  openbao.Rules     // all policy rules that apply to the host's token
+
+	explainedAlarms []string // kinds of alarm for which a finding names the certificate or secret
 }
 
 // document is a join document together with the hosts that use it.

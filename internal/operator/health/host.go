@@ -53,8 +53,8 @@ func (c *checker) checkHost(h *host) {
 	c.compareWithFleetFile(h)
 	c.checkBootPolicy(h)
 	c.checkBootExemptions(h)
+	c.checkLastSeen(h) // silence is the cause of an expiry
 	c.checkCertificates(h)
-	c.checkLastSeen(h)
 }
 
 // enableHint returns the steps to take before enabling a blocked host.
@@ -181,39 +181,6 @@ func (h *host) shortestLifetime() (shortest time.Duration) {
 		}
 	}
 	return cmp.Or(shortest, day)
-}
-
-// checkAlarms turns the alarms that the host has reported into findings. A failed renewal always
-// has the level [Problem], even though the host reports it as "info" while its certificate is still
-// fresh.
-func (c *checker) checkAlarms(h *host) {
-	if h.Report == nil {
-		return
-	}
-	for _, a := range h.Report.Alarms {
-		before := len(c.findings)
-		switch {
-		case hostNotes[a.Kind] != "":
-			c.addHostNote(h, a.Kind)
-		case a.Kind == alarm.KindAttestation, a.Kind == alarm.KindRestriction: // checkKeylime reports the hosts that these are about
-		case h.IsRestricted() && followsFromRestriction(a.Kind):
-		case a.Kind == alarm.KindLoginKey: // see checkLoginKey
-		case a.Kind == alarm.KindRenewal:
-			c.add(Problem, StepInstall, h.Name, "The host reports a failed renewal, or that omen-agent.service is not renewing as configured (level %s, for the last %s).", a.Level, c.formatAge(a.Since)).
-				withHint(renewHint).withHostCommand(runline.AgentRenew())
-		case a.Kind == alarm.KindSetup:
-			c.add(Problem, StepInstall, h.Name, "A local check on the host has been failing for %s.", c.formatAge(a.Since)).withHint(statusHint).withHostCommand(runline.AgentStatus())
-		case a.Level == alarm.Critical.String() && a.Kind != alarm.KindCAExpiry: // CA expiry has its own fleet-wide finding
-			c.add(Problem, StepInstall, h.Name, "The host has reported the critical alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
-				withHint(statusHint).withHostCommand(runline.AgentStatus())
-		case a.Level != alarm.Info.String():
-			c.add(Warning, StepInstall, h.Name, "The host has reported the alarm %s for the last %s.", a.Kind, c.formatAge(a.Since)).
-				withHint(statusHint).withHostCommand(runline.AgentStatus())
-		}
-		for _, f := range c.findings[before:] {
-			f.alarm = a.Kind
-		}
-	}
 }
 
 // noteRestore adds one global finding if any host's report suggests that OpenBao was restored from

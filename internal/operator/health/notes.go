@@ -10,8 +10,13 @@ import (
 // hostNotes has the message for each kind of note in a host's report.
 var hostNotes = map[string]string{
 	alarm.NoteUnconfined: "The login key does not confine the Keylime agent.",
+	alarm.NoteLeafOnly:   "A service sends no intermediate CA, so clients that trust only the root reject it.",
+	alarm.NoteDroppedKey: "The latest value of a secret has lost a key, which its service may need at the next start.",
+	alarm.NoteOtherJob:   "Another job, such as an old renewal timer, may overwrite the certificates.",
 }
 
-func (c *checker) addHostNote(h *host, kind string) {
-	c.add(NotChecked, StepInstall, h.Name, "%s", hostNotes[kind]).withHostCommand(runline.AgentStatus()).isNote = true
+func (c *checker) addHostNote(h *host, message string) *Finding {
+	f := c.add(NotChecked, StepInstall, h.Name, "%s", message).withHostCommand(runline.AgentStatus())
+	f.isNote = true
+	return f
 }

@@ -30,6 +30,7 @@ const (
 	StepInstall Step = "install"
 	StepCheckIn Step = "check-in"
 	StepKeylime Step = "keylime" // not part of a renewal: whether Keylime attests the host
+	StepJob     Step = "job"     // not part of a renewal: whether the jobs on this machine work
 	StepRestart Step = "restart" // not part of a renewal: whether OpenBao survives a restart or failover
 )
 
@@ -47,10 +48,11 @@ type Finding struct {
 	Command string `json:"command,omitempty"`    // a command from package runline
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
 
-	isNote    bool
-	isSilence bool   // the host has stopped logging in
-	isWaiting bool   // the check cannot run yet, which is expected
-	alarm     string // kind of the host's alarm that the finding reports
+	isNote     bool
+	isRepeated bool   // see [Finding.IsRepeated]
+	isSilence  bool   // the host has stopped logging in
+	isWaiting  bool   // the check cannot run yet, which is expected
+	alarm      string // kind of the host's alarm that the finding reports
 }
 
 // Label returns the finding's level as text output shows it.
@@ -63,6 +65,12 @@ func (f *Finding) Label() string {
 
 // ReportsAlarm reports whether the finding is about the host's alarm of the given kind.
 func (f *Finding) ReportsAlarm(kind string) bool { return f.alarm == kind }
+
+// IsAlarm reports whether the finding is about any alarm or note in the host's report.
+func (f *Finding) IsAlarm() bool { return f.alarm != "" }
+
+// IsRepeated reports whether another finding describes the same fault, so that text output can omit f.
+func (f *Finding) IsRepeated() bool { return f.isRepeated }
 
 // hosts returns the hosts that the finding concerns.
 func (f *Finding) hosts() []string {

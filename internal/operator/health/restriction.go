@@ -28,7 +28,7 @@ func (c *checker) checkRestriction(h *host) {
 // followsFromRestriction reports whether a restriction can make a host raise an alarm of the given kind.
 func followsFromRestriction(kind string) bool {
 	switch kind {
-	case alarm.KindRenewal, alarm.KindSecret, alarm.KindExpiry, alarm.KindNotServed, "check-in", "revoked":
+	case alarm.KindRenewal, alarm.KindSecret, alarm.KindExpiry, alarm.KindNotServed, "check-in", alarm.KindRevoked:
 		return true
 	}
 	return false

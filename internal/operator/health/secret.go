@@ -8,6 +8,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/runline"
+	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/lists"
 )
@@ -62,7 +63,11 @@ func (c *checker) checkSecret(h *host, name string, states map[string]openbao.Se
 	shared := fleet.SharedSecretPath(name)
 	reported := planner.ReportedSecret(h.LastReport(), name)
 	deleted, restoreHint := planner.DeletedSecret(states, h.Name, name)
-	switch code := condition.OfSecret(reported, !states[own].HasValue && !states[shared].HasValue); {
+	code := condition.OfSecret(reported, !states[own].HasValue && !states[shared].HasValue)
+	if code != "" {
+		h.explainedAlarms = append(h.explainedAlarms, alarm.KindSecret)
+	}
+	switch {
 	case code == condition.SecretWithoutValue && deleted != "":
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value, because the latest version of %s was deleted.", name, deleted).
 			withHint(capitalize(restoreHint) + ".")

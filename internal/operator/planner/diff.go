@@ -28,6 +28,9 @@ type Diff struct {
 	// Blocked lists the hosts that are quarantined or disabled.
 	Blocked []string `json:"-"`
 
+	// Suspect holds the records that condition.NeedsAssessment selects.
+	Suspect []openbao.Host `json:"-"`
+
 	// ReleasingHosts lists the hosts from which a name moves. It is set only in a plan for some hosts.
 	ReleasingHosts []string `json:"-"`
 

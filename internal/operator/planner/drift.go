@@ -90,6 +90,9 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 	if dc.isRestricted && !p.record.IsBlocked() {
 		dc.addRestrictionDrift(p.observed.Keylime.ForHost(p.name, true))
 	}
+	if condition.NeedsAssessment(p.record, p.observed.Time) {
+		p.diff.Suspect = append(p.diff.Suspect, p.record)
+	}
 	switch condition.OfRecord(p.record) {
 	case condition.Blocked:
 		p.diff.Blocked = append(p.diff.Blocked, p.host.Name)

@@ -83,7 +83,8 @@ func TestPlanShowsOnlyWhatChanges(t *testing.T) {
 			certs := o.Hosts["a"].Report.Certificates
 			certs[slices.IndexFunc(certs, func(c report.Certificate) bool { return c.Name == "nginx" })].State = report.NotServed
 		}, want: "first [] []", unwanted: "no longer"},
-		"successor in use":      {before: plain + "apache = 'a.test'", after: plain, options: prune, want: "first [bao delete", unwanted: "keep its"},
+		"successor in use":      {before: plain + "apache = 'a.test'", after: plain, options: prune, want: "keep its PKI role", unwanted: "hand its files over"},
+		"in use, but no SSH":    {before: plain + "apache = 'a.test'", after: plain + "ssh = false", options: prune, want: "first [bao delete", unwanted: "keep its"},
 		"killed join, one name": {before: plain, after: "nginx = 'a.test'", options: prune, change: killedJoin, want: "flags [--settings=- --prune]", unwanted: "--remove"},
 		"other usage":           {before: plain, after: "tls-client = 'a.test'", options: prune, want: "first [bao delete", unwanted: "keep its"},
 		"moved, but revoked":    {before: plain, after: "nginx = 'a.test'\n[host.b]\nnginx = 'b.test'", change: func(o *Observed) { o.RevokedCerts["nginx"] = true }, want: "handovers []", unwanted: "{b.test"},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/jobs"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/setup"
@@ -36,6 +37,7 @@ func Read(bao *openbao.Client, file *fleet.Fleet) (*Snapshot, error) {
 	r.HasAllHosts = true
 	r.readAll(selectFleet(hosts))
 	r.readBans()
+	r.Jobs.Value, r.Jobs.Err = jobs.Failed(bao.Context())
 	return r.Snapshot, bao.Err()
 }
 

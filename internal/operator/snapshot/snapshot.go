@@ -78,6 +78,8 @@ type Snapshot struct {
 
 	Keylime *keylimestatus.Attestations // nil if the token may not read the records
 	Cluster Cluster
+
+	Jobs Section[[]string] // the result of jobs.Failed; read only with all hosts
 }
 
 // HostPath returns the path of a host's record.

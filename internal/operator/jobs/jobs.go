@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package jobs finds the failures of Omen's own jobs on the operator's machine.
+//
+// Start with [Failed].
+package jobs
+
+import (
+	"context"
+	"os"
+
+	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// StatusUnit runs the fleet check.
+const StatusUnit = "omen-status.service"
+
+const (
+	statusStateDir = "/var/lib/omen-status"
+	// alertMarker exists if the last alert was lost. The state of StatusUnit cannot show that, because the
+	// unit also fails for an unhealthy fleet.
+	alertMarker = statusStateDir + "/alert-failed"
+)
+
+// jobs pairs each unit with the unit that is enabled or active if the job is turned on.
+var jobs = []struct{ unit, trigger string }{
+	{"omen-backup.service", "omen-backup.timer"},
+	{"omen-updates.service", "omen-updates.timer"},
+	{"omen-auto-unseal.service", "omen-auto-unseal.service"}, // OpenBao's unit wants it
+	{StatusUnit, "omen-status.timer"},
+}
+
+// Failed returns the units of the jobs that are turned on, and whose last run has failed. For [StatusUnit],
+// that means a lost alert.
+func Failed(ctx context.Context) (units []string, err error) {
+	var names []string
+	for _, job := range jobs {
+		names = append(names, job.unit, job.trigger)
+	}
+	states, err := service.States(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	byName := map[string]service.State{}
+	for _, state := range states {
+		byName[state.Name] = state
+	}
+	for _, job := range jobs {
+		trigger := byName[job.trigger]
+		isOn := trigger.Enabled || trigger.Active == "active"
+		if isOn && hasFailed(byName[job.unit]) {
+			units = append(units, job.unit)
+		}
+	}
+	return units, nil
+}
+
+func hasFailed(unit service.State) bool {
+	if unit.Name != StatusUnit {
+		return unit.Active == "failed"
+	}
+	_, err := os.Stat(alertMarker)
+	return err == nil
+}
+
+// RecordAlert records whether an alert was lost. It does nothing outside [StatusUnit], where another program
+// may have been used.
+func RecordAlert(isLost bool) error {
+	switch {
+	case os.Getenv("STATE_DIRECTORY") != statusStateDir:
+		return nil
+	case isLost:
+		return safefs.WriteFile(alertMarker, nil, 0o644)
+	}
+	return safefs.IgnoreNotExist(os.Remove(alertMarker))
+}
