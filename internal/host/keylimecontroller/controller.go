@@ -29,7 +29,7 @@ const (
 	pollTimeout = 3 * time.Minute
 
 	// followUpDelay is the delay before the first poll, and before a follow-up poll that checks the
-	// effect of a change.
+	// effect of a change or waits for a new host.
 	followUpDelay = 5 * time.Second
 )
 
@@ -76,6 +76,7 @@ type Controller struct {
 	respondingSince map[string]time.Time            // for agents that the verifier has not attested lately, keyed by host name
 	imaInspectedAt  map[string]time.Time            // keyed by host name
 	scans           map[string]*historyScan         // of the push agents that have failed, keyed by UUID
+	arrivals        arrivalTracker
 	lapses          *lapseTracker
 	quarantines     *quarantineTracker
 

@@ -108,6 +108,9 @@ func (p *poll) readOpenBao(ctx context.Context) {
 	if p.fleet == nil {
 		return
 	}
+	if p.fleet.Poll == nil && p.arrivals.setupDeadline.IsZero() {
+		p.arrivals.setupDeadline = time.Now().Add(arrivalWindow)
+	}
 	for _, h := range p.fleet.Hosts {
 		for _, id := range h.TPMIDs {
 			p.hostsByTPM[id] = h
@@ -182,6 +185,9 @@ func (p *poll) reconcile(ctx context.Context) error {
 		p.inspectIMALogs(ctx)
 	}
 	p.addAgents(ctx)
+	if p.arrivals.expectsVerdict(hosts, time.Now()) {
+		p.followUp = true
+	}
 
 	var updates []keylimestate.Update
 	p.duplicateHosts = nil
