@@ -64,7 +64,10 @@ func printAlarms(writer columnWriter, s *agent.Status, now time.Time) {
 	if s.Restriction != "" {
 		writer.writeRow("hint", agent.RestrictionHint)
 	}
-	printLastFailure(writer, s)
+	if s.Failure != nil && !s.IsFailureRestriction() {
+		printLastFailure(writer, s)
+		label = "alarms"
+	}
 	for _, a := range effects {
 		writer.writeRow(label, formatAlarm(a))
 		label = ""
@@ -135,9 +138,6 @@ func printRenewalTimes(writer columnWriter, s *agent.Status, now time.Time) {
 }
 
 func printLastFailure(writer columnWriter, s *agent.Status) {
-	if s.Failure == nil || s.IsFailureRestriction() {
-		return
-	}
 	writer.writeRow("last attempt", fmt.Sprintf("%s failed: %s", formatTime(s.LastAttempt), s.Failure.Message))
 	if s.Failure.Hint != "" && !s.Failure.Restricted { // the hint for a restriction applies only while that lasts
 		writer.writeRow("hint", strings.TrimSuffix(s.Failure.Hint, "."))
