@@ -5,7 +5,6 @@ package main
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/health"
@@ -46,7 +45,7 @@ func TestPackageIsNotTakenForHost(t *testing.T) {
 func TestBaselineMismatchIsListedBelowTable(t *testing.T) {
 	for check, want := range map[bootpolicy.Check]string{bootpolicy.PCRValues: "boot: allowed (PCRs match no baseline)", bootpolicy.SecureBoot: ""} {
 		h := &snapshot.Host{Host: openbao.Host{WouldRefuse: []string{string(check)}}}
-		if got := strings.Join(attentionLines(h, time.Now()), "\n"); got != want {
+		if got := strings.Join(attentionLines(h), "\n"); got != want {
 			t.Errorf("%s: got %q", check, got)
 		}
 	}

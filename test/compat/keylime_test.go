@@ -37,7 +37,9 @@ func testUpgradeChangesNothing(ctx context.Context, t *testing.T, h *testHost) {
 	if err := h.CheckDaemonLog("renewing early"); err == nil {
 		t.Errorf("the upgrade triggered a renewal:\n%s", must.Get(h.ReadFile(testnet.DaemonLog))(t))
 	}
-	if diff := cmp.Diff(files, h.listFiles(ctx, t, installed...)); diff != "" {
+	// The first check of a service records the names that it was verified with.
+	remaining := slices.DeleteFunc(h.listFiles(ctx, t, installed...), func(line string) bool { return strings.Contains(line, "/verified-names") })
+	if diff := cmp.Diff(files, remaining); diff != "" {
 		t.Errorf("changed on disk (- before, + after):\n%s", diff)
 	}
 	if after := h.servicePIDs(ctx, t); after != pids {

@@ -60,7 +60,7 @@ func wantAlerts(t *testing.T, kinds []agent.AlarmKind) {
 	t.Helper()
 	// These kinds have a rule on the metrics that accompany them.
 	metrics := map[agent.AlarmKind]map[string]int{
-		agent.AlarmExpiry:      {"omen_certificate_not_before_timestamp_seconds": 0, "omen_certificate_not_after_timestamp_seconds": 1400},
+		agent.AlarmExpiry:      {"omen_certificate_not_before_timestamp_seconds": -10000, "omen_certificate_not_after_timestamp_seconds": 2800},
 		agent.AlarmInterrupted: {"omen_set_unproven": 1},
 		agent.AlarmClock:       {"omen_clock_offset_seconds": 31},
 		agent.AlarmLockout:     {"omen_tpm_locked_out": 1},

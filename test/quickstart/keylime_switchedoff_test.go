@@ -71,6 +71,7 @@ func (s *requiringSite) bootAfterWeekend() {
 	s.mustRun("systemctl stop omen-agent.service") // without polls, the node stays restricted
 	s.node.powerOn()
 	s.wantServicesUndisturbed()
+	s.node.waitForSuccess("systemctl is-active nginx.service && ! openssl x509 -checkend 0 -in /etc/nginx/omen/nginx.pem")
 	s.node.waitForOutput("journalctl --boot --unit=omen-agent", "kind=renewal") // the first renewal has ended
 	for command, exitCode := range map[string]int{"status": 0, "doctor": 3, "renew --certificate nginx": 6} {
 		output := s.node.expect(exitCode, "omen-agent "+command+" 2>&1", "restricts this host")
