@@ -129,6 +129,7 @@ func printAutoUnsealWarning(w io.Writer, setup *autounseal.Setup) {
 	}
 	if setup.NeedsRestart {
 		termsafe.Fprintf(w, "OpenBao (%s) will be restarted to check the key shares. It cannot issue certificates for a few seconds.\n", setup.Unit)
+		termsafe.Fprintf(w, "With wrong key shares, it stays sealed. If you may have lost them, stop here, and copy its data while it runs.\n")
 	}
 }
 

@@ -60,7 +60,7 @@ func checkStaticTokens(ctx context.Context, env *checkEnv) []Result {
 	found, err := env.search.FindTokens(ctx)
 	results := collectResults(found, func(t conflict.StaticToken) []Result {
 		if t.Name == "" {
-			return warningResult(t.File, "", `contains a token that "bao login" left behind`)
+			return warningResult(t.File, "delete the file when you have finished your work. Keep a root token only in your password manager", `contains a token that "bao login" left behind`)
 		}
 		return problemResult(t.File, "", "contains a token (%s)", t.Name)
 	})

@@ -190,9 +190,14 @@ func (j *Join) renew(ctx context.Context, a *agent.Agent, names []string) error 
 func (j *Join) missingServiceHint(err error) string {
 	for _, profile := range keylime.Profiles() {
 		isMeant := profile.Program != "" && strings.Contains(err.Error(), profile.Program+": "+service.ErrNotFound.Error())
-		if _, lookErr := exec.LookPath(profile.Program); isMeant && lookErr != nil {
+		if !isMeant {
+			continue
+		}
+		if _, lookErr := exec.LookPath(profile.Program); lookErr != nil {
 			return "install " + profile.Program + " on this host, because Omen does not install Keylime. Then try again"
 		}
+		return "install the systemd unit of " + profile.Program + ", and try again. The package omen has the units of Keylime's servers in /usr/share/omen/keylime. " +
+			"For another unit, or without systemd, set unit or start under [certificate.service] in " + j.ConfigPath
 	}
 	return "install the service. If it is installed, specify in " + j.ConfigPath + " how the service starts, and then join again. Add a [[certificate]] with the service's profile, followed by " +
 		"[certificate.service] with unit = … or start = […]"

@@ -53,7 +53,7 @@ func (index *Attestations) MarkIfWaiting(a *Attestation, age time.Duration) {
 	}
 	if index.Poll == nil && a.UUID == "" || a.State == keylimestate.Pending && a.Detail == noVerdictDetail {
 		a.Waiting = true
-		a.Detail = "Keylime's first report takes up to three minutes"
+		a.Detail = "Keylime's first report takes up to two minutes"
 		a.setHint("", runline.Command{})
 	}
 }
@@ -237,7 +237,7 @@ func (e attestationExplainer) explainState(a *Attestation) {
 		e.explainAttested(a)
 	case keylimestate.Pending:
 		a.Detail = noVerdictDetail
-		a.setHintOnHost("This takes up to three minutes. If it takes longer, check the Keylime agent.", runline.AgentDoctor())
+		a.setHintOnHost("This takes up to two minutes. If it takes longer, check the Keylime agent.", runline.AgentDoctor())
 	case keylimestate.Failing:
 		e.explainFailure(a)
 	case keylimestate.Unreachable, keylimestate.GivenUp:
