@@ -31,7 +31,7 @@ part_of() {
 	test/boot/* | test/systemd/* | test/takeover/* | test/truststore/*) echo services ;;
 	test/cmd/demo/*) echo install ;;
 	internal/testutil/scenarios/versions_*) echo versions ;;
-	*keylime* | test/quickstart/readme_* | test/guide/* | internal/testutil/*) echo keylime ;;
+	*keylime* | test/quickstart/readme_* | internal/testutil/*) echo keylime ;;
 	test/quickstart/howto_* | test/authdocs/* | test/settings/*) echo manual ;;
 	test/quickstart/* | test/install/* | test/cluster/*) echo install ;;
 	test/e2e/*) echo e2e ;;
@@ -109,7 +109,8 @@ long_files() {
 
 rust_agent_files() {
 	grep -rlx --include='*_test.go' '//go:build keylimeagent' ./test
-	test_files -tags keylimeagent | grep '^./test/keylime/' # these tests otherwise use the Python agent
+	# These tests otherwise use the Python agent.
+	test_files -tags keylimeagent | grep -e '^./test/keylime/' -e '/keylime_script_test.go$'
 }
 
 # choose_files PART... sets the build tag, and lists the files whose tests the parts share out.

@@ -6,13 +6,11 @@ package quickstart
 
 import (
 	"cmp"
+	"fmt"
 	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
@@ -120,15 +118,12 @@ func TestMigrateHandStartedServersWithUnitsInstalled(t *testing.T) {
 	const units = " keylime_verifier.service keylime_registrar.service"
 	e := newKeylimeEnv(t)
 	e.mustRun(`sed -i 's/^ip = .*/ip = 0.0.0.0/; s/^enable_agent_mtls = .*/enable_agent_mtls = False/' /etc/keylime/{verifier,registrar,tenant}.conf`)
-	for _, server := range []struct{ program, port string }{{"keylime_verifier", "8881"}, {"keylime_registrar", "8891"}} {
-		e.mustRun("systemd-run --quiet --scope sh -c 'nohup " + server.program + " >/dev/null 2>&1 &'")
-		e.waitForSuccess("ss -Hltn | grep -q :" + server.port)
-	}
+	e.startServersByHand()
 	e.mustRun(manualPKIScript)
 	e.mustRun("mkdir /etc/keylime/certs && cp certs/{ca,verifier,registrar}.* /etc/keylime/certs/")
 	e.mustRun("omen init --yes --pki pki_int --keylime --virtual-roots vendor.pem")
 	n := e.addNode("node1")
-	e.writeFilesOfScriptMigration()
+	e.writeFilesForStartCommands()
 	e.expect(0, "! omen apply --yes bao", "another process was listening", "set start in")
 
 	e.mustRun("cat agent.toml >>/etc/omen-agent/agent.toml") // the existing file names the test's TPM
@@ -155,12 +150,17 @@ func TestMigrateHandStartedServersWithUnitsInstalled(t *testing.T) {
 	e.expect(0, "omen apply --yes --wait 3m", "^node1 +attested")
 }
 
-// writeFilesOfScriptMigration writes the server's fleet.toml and agent.toml as the guide shows them.
-func (e *keylimeEnv) writeFilesOfScriptMigration() {
+// writeFilesForStartCommands writes a fleet.toml, and an agent.toml with the servers' start commands.
+func (e *keylimeEnv) writeFilesForStartCommands() {
 	e.t.Helper()
-	guide := must.Get(mdtest.ReadPage(filepath.Join(e.tools.Module, "docs/migrate.md#migrate-from-a-renewal-script-with-a-token")))(e.t)
-	blockPattern := regexp.MustCompile("(?s)<!-- write bao:(\\S+) -->\n```toml\n(.*?)```")
-	for _, block := range blockPattern.FindAllStringSubmatch(string(guide), -1) {
-		e.WriteFile("/root/"+block[1], strings.ReplaceAll(block[2], "192.0.2.", "10.99.0."))
-	}
+	const table = `[[certificate]]
+profile = "keylime-%[1]s"
+[certificate.service]
+start    = ["/usr/bin/keylime_%[1]s"]
+user     = "root"
+log      = "/var/log/keylime-%[1]s.log"
+pid_file = "/run/omen-agent/%[1]s.pid"
+`
+	e.WriteFile("/root/agent.toml", fmt.Sprintf(table, "verifier")+fmt.Sprintf(table, "registrar"))
+	e.WriteFile("/root/fleet.toml", serverFleet+"[host.node1]\naddress = \"10.99.0.11\"\nagent = [\"node1.example.test\"]\n")
 }

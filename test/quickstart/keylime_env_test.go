@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build keylimeagent || vm
+//go:build long || keylimeagent || vm
 
 package quickstart
 
@@ -174,10 +174,11 @@ func (e *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 
 // tenantCurlCommand is a shell command that requests a URL with the tenant's client certificate. It is
 // much faster than keylime_tenant and, like that tool, does not check the server's name. It uses
-// Omen's certificate if one is installed, and otherwise the certificate that the verifier
-// generated.
+// Omen's certificate if one is installed, and otherwise the verifier's client certificate.
 const tenantCurlCommand = `if [ -e /etc/keylime/certs/tenant.crt ]
 then set -- /etc/keylime/certs/tenant.{crt,key}
+elif [ ! -e /var/lib/keylime/cv_ca ]
+then set -- /etc/keylime/certs/verifier.{crt,key}
 else set -- /var/lib/keylime/cv_ca/client-{cert.crt,private.pem}
 fi; curl --silent --insecure --cert "$1" --key "$2" `
 

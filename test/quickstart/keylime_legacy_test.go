@@ -5,18 +5,11 @@
 package quickstart
 
 import (
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
-
-	"funlab.casa/omen/internal/testutil/must"
 )
-
-// noMTLSConfig configures a Keylime agent to serve plain HTTP.
-const noMTLSConfig = "enable_agent_mtls = false\nenable_insecure_payload = true\n"
 
 // manualPKIScript creates a root, an intermediate, and one role that signs for servers and clients.
 const manualPKIScript = `set -e
@@ -96,20 +89,6 @@ func (e *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
 		n.mustRun("chown keylime:tss /etc/keylime/certs/*")
 		e.editMainFile(n.debianHost, "keylime-agent.conf")
 	}
-}
-
-// editMainFile backs up a file in /etc/keylime, and overwrites its settings with those of the
-// legacy deployment in testnet's testdata.
-func (e *keylimeEnv) editMainFile(h *debianHost, name string) {
-	edits, err := os.ReadFile(filepath.Join(e.tools.Module, "internal/testutil/testnet/testdata/seed", name))
-	must.OK(e.t, err)
-	command := "sed -i.backup-20260210"
-	for line := range strings.SplitSeq(string(edits), "\n") {
-		if key, _, isSetting := strings.Cut(line, " = "); isSetting {
-			command += " -e 's|^" + key + " =.*|" + line + "|'"
-		}
-	}
-	h.mustRun(command + " /etc/keylime/" + name)
 }
 
 // migrateWithoutAttest migrates a host that lacks the "attest" setting. "omen plan" must warn

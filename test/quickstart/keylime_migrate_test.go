@@ -5,12 +5,8 @@
 package quickstart
 
 import (
-	"strconv"
-	"strings"
 	"testing"
 	"time"
-
-	"funlab.casa/omen/internal/testutil/must"
 )
 
 // TestMigrateFromGeneratedCA follows the migration guide for a deployment with Keylime's own CA,
@@ -59,13 +55,10 @@ func (e *keylimeEnv) undoMigration(n keylimeNode, uuid string) {
 	e.waitForViolation(uuid)
 }
 
-// startWithoutOmen configures and starts Keylime as an administrator would without Omen. Both
-// services listen on all addresses, and the tenant trusts the vendor of the software TPMs. edit is
-// a sed script for the main configuration files.
+// startWithoutOmen configures and starts Keylime as an administrator would without Omen.
 func (e *keylimeEnv) startWithoutOmen(edit string) {
 	e.t.Helper()
-	e.mustRun(`sed -i -e 's/^ip = .*/ip = 0.0.0.0/' -e '` + edit + `' /etc/keylime/{verifier,registrar,tenant}.conf`)
-	e.mustRun("mkdir -p /var/lib/keylime/tpm_cert_store && csplit -sz -f /var/lib/keylime/tpm_cert_store/vendor -b %d.pem vendor.pem /BEGIN/ '{*}'")
+	e.configureWithoutOmen(edit)
 	e.startKeylime()
 }
 
@@ -99,30 +92,4 @@ func (e *keylimeEnv) wantPoliciesEnforced(n keylimeNode, uuid string, before age
 func (e *keylimeEnv) followGuide(n keylimeNode, sections ...string) {
 	e.t.Helper()
 	e.runPage(n, page{path: "docs/migrate.md#migrate-an-existing-keylime-deployment", sections: sections})
-}
-
-// recordAttestations logs the time of the agent's last successful attestation once a second.
-func (e *keylimeEnv) recordAttestations(uuid string) {
-	e.t.Helper()
-	e.WriteFile("/root/record.sh", "while sleep 1; do\n"+verifierAgentCommand+uuid+
-		` | grep -oP '"last_successful_attestation": \K[1-9]\d*' >>/root/attestations`+"\ndone\n")
-	e.mustRun("systemd-run --unit=record bash /root/record.sh")
-	e.waitForSuccess("test -s attestations")
-}
-
-// longestAttestationGap stops the recording that recordAttestations started, and returns the longest time
-// between two attestations.
-func (e *keylimeEnv) longestAttestationGap() time.Duration {
-	e.t.Helper()
-	var longest, previous int
-	for field := range strings.FieldsSeq(e.mustRun("systemctl stop record.service && cat attestations")) {
-		timestamp, err := strconv.Atoi(field)
-		must.OK(e.t, err)
-		if previous != 0 {
-			longest = max(longest, timestamp-previous)
-		}
-		previous = timestamp
-	}
-	e.t.Logf("the longest time between two attestations was %d s", longest)
-	return time.Duration(longest) * time.Second
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build keylimeagent || vm
+//go:build long || keylimeagent || vm
 
 package quickstart
 
@@ -59,10 +59,16 @@ func (e *keylimeEnv) addNode(name string) keylimeNode {
 
 // addNodeWithoutOmen is like addNode, but does not install omen-agent.
 func (e *keylimeEnv) addNodeWithoutOmen(name string) keylimeNode {
+	e.t.Helper()
+	pull, push := rustAgents(e.t)
+	return e.bootNode(name, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")
+}
+
+// bootNode boots a node with the given read-only bind mounts.
+func (e *keylimeEnv) bootNode(name string, binds ...string) keylimeNode {
 	t := e.t
 	t.Helper()
-	pull, push := rustAgents(t)
-	n := keylimeNode{newHost(t, e.tools, name, e.tools.Venv, pull+":/usr/bin/keylime_agent", push+":/usr/bin/keylime_push_model_agent")}
+	n := keylimeNode{newHost(t, e.tools, name, append(binds, e.tools.Venv)...)}
 	root := n.RootFS()
 	must.OK(t, root.InstallKeylime(e.tools.Venv))
 	must.OK(t, root.PrepareRustAgents())

@@ -74,8 +74,7 @@ func findBinds() (binds []string, venv string, err error) {
 	if err != nil {
 		return nil, "", err
 	}
-	guideSource := filepath.Join(module, "docs", "migrate.md")
-	return append(packages, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent", guideSource+":"+guideFile), venv, nil
+	return append(packages, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent"), venv, nil
 }
 
 // rpmArchitectures maps GOARCH values to rpm architecture names.
