@@ -138,7 +138,7 @@ func (f *pageFleet) followBaoAgentGuide(t *testing.T) {
 	web4.mustRun("useradd --system --user-group openbao")
 
 	f.run(t, page{path: "docs/secrets.md#give-bao-agent-or-a-script-an-openbao-token"})
-	password := f.bao.forTest(t).mustRun("bao kv get -field=password kv/app")
+	password := f.bao.forTest(t).mustRun("bao kv get -field=password kv/omen-example")
 	if web4.mustRun("cat /run/bao-agent/app.conf") != "password="+password {
 		t.Error("the rendered file does not have the password")
 	}
