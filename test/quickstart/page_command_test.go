@@ -36,6 +36,9 @@ var (
 // answer returns what the reader types if output ends with a prompt. The reader confirms every
 // question, unless the page gives other input.
 func (q *inputQueue) answer(output string) (line string, ok bool) {
+	if strings.HasSuffix(output, "(will be hidden): \n") { // bao operator rotate-keys ends its prompt with a newline
+		output = strings.TrimSuffix(output, "\n")
+	}
 	lastLine := output[strings.LastIndexByte(output, '\n')+1:]
 	if len(q.lines) > 0 && inputPrompt.MatchString(lastLine) {
 		line = q.lines[0]
