@@ -58,7 +58,8 @@ func (s *scriptSite) rollBackAndFinish() {
 		h.expect(0, "sha256sum --check certs.sha256 && systemctl is-active renew-keylime-certs.timer")
 	}
 
-	s.applyCommand = "omen apply bao node1"
+	isManaged := "(" + verifierAgentCommand + testnet.AgentUUID + ") | grep -q omen_keys"
+	s.applyCommand = "omen apply bao node1 && until " + isManaged + "; do omen apply; sleep 2; done && omen apply"
 	s.follow("4. Switch to Omen", "5. Retire the script and its token")
 	s.expect(2, "bao write auth/token/lookup token="+s.token, "bad token")
 	s.expect(2, "bao read pki_int/roles/keylime-services", "No value found")

@@ -119,6 +119,20 @@ def patch_kernel_version() -> None:
     platform.release = lambda: release
 
 
+def patch_version() -> None:
+    """Hides the API version from omen-agent without TLS, where 2.1 would mean that EC keys fail."""
+    original_get = keylime_agent.Handler.do_GET
+
+    def get(handler: BaseHTTPRequestHandler) -> None:
+        from_omen = handler.headers.get("User-Agent", "").startswith("Go-")
+        if from_omen and handler.path == "/version" and not config.getboolean("agent", "enable_agent_mtls"):
+            web_util.echo_json_response(handler, 404)
+        else:
+            original_get(handler)
+
+    keylime_agent.Handler.do_GET = get
+
+
 def run(*command):
     subprocess.run([str(arg) for arg in command], check=True, stdout=subprocess.DEVNULL)
 
@@ -176,5 +190,6 @@ patch_payload_key()
 patch_config()
 patch_responses()
 patch_kernel_version()
+patch_version()
 patch_tpm()
 keylime_agent.main()
