@@ -54,10 +54,11 @@ func TestClusterRestorePage(t *testing.T) {
 		standby.runAndMatch("2", asColleague+"bao secrets list", "permission denied")
 		standby.runAndMatch("0", "bao status", "^HA Mode +standby$")
 	}
-	f.run(t, page{path: "docs/outages.md#3-bring-the-hosts-up-to-date"})
 	// Without this route, a renewal through the active node could hide a stale standby.
 	f.web3.mustRun("ip route add unreachable " + hostAddress("bao"))
 	f.web3.mustRun("omen-agent renew")
+	f.web3.mustRun("ip route del unreachable " + hostAddress("bao"))
+	f.run(t, page{path: "docs/outages.md#3-bring-the-hosts-up-to-date"})
 	wantServed(t, f.bao.mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
 

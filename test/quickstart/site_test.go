@@ -167,7 +167,8 @@ func TestReleasedAgentsFollowReorderedChain(t *testing.T) {
 	bao.runAndMatch("10", "omen ca replace --yes", "reorder the chain of pki_int")
 	bao.mustRun("bao read -field=certificate pki_int/cert/ca_chain >chain.pem && openssl verify -CAfile site-root.pem -untrusted chain.pem chain.pem")
 	f.wantRenewal("Lab Intermediate 2", hosts...)
-	bao.runUntil(`omen ca replace --yes >said || { eval "$(grep -o 'bao write .*' said)"; false; }`, func(_ string, ok bool) bool { return ok })
+	const revokeNamed = `bao write pki_int/revoke serial_number=$(grep -oP 'serial number \K\S+' said)`
+	bao.runUntil("omen ca replace --yes >said || { "+revokeNamed+"; false; }", func(_ string, ok bool) bool { return ok })
 
 	t.Log("this omen starts the next rotation")
 	bao.mustRun("omen ca --pem >site-root.pem")
