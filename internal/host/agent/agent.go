@@ -53,7 +53,8 @@ type Agent struct {
 	// pendingReport holds the report of the last reconcile pass in which no service was starting or
 	// reloading.
 	pendingReport *atomic.Pointer[pendingReport]
-	onSwitch      func() // see OnSwitch
+	noOtherJobsAt *atomic.Pointer[time.Time] // when the last search for other renewal jobs found none
+	onSwitch      func()                     // see OnSwitch
 	now           func() time.Time
 	uptime        func() time.Duration
 	log           *slog.Logger
@@ -90,6 +91,7 @@ func NewReadOnly(c *config.Config, root string, log *slog.Logger) (a *Agent, err
 	a = &Agent{
 		Hint: errhint.Of, config: c, tpm: tpm, installer: &install.Installer{Root: root, Log: log},
 		onSwitch: func() {}, now: time.Now, uptime: wallclock.Uptime, log: log, tpmLock: semaphore.NewWeighted(1), pendingReport: new(atomic.Pointer[pendingReport]),
+		noOtherJobsAt: new(atomic.Pointer[time.Time]),
 	}
 	a.installer.Attestation = c.Keylime.Attestation()
 	a.installer.Sign = a.signInTPM

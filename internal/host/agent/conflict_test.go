@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/config"
@@ -32,4 +33,27 @@ func TestConflictingJobOnlyCausesWarning(t *testing.T) {
 	if warnings := a.ConflictingJobs(t.Context()); len(warnings) != 0 {
 		t.Errorf("a listed reader causes a warning: %q", warnings)
 	}
+}
+
+func TestEmptyJobSearchLastsAnHour(t *testing.T) {
+	root := t.TempDir()
+	c := &config.Config{Certificates: []config.Certificate{{Name: "verifier", Profile: "keylime-verifier", Path: "pki_int"}}}
+	a := newTestAgent(c, &install.Installer{Root: root}, filepath.Join(t.TempDir(), "state"))
+	now := time.Now()
+	a.now = func() time.Time { return now }
+	wantJobs := func(after time.Duration, want int) {
+		t.Helper()
+		now = now.Add(after)
+		if jobs := a.otherJobs(t.Context()); len(jobs) != want {
+			t.Errorf("got %q, want %d jobs", jobs, want)
+		}
+	}
+	wantJobs(0, 0)
+	cronFile := filepath.Join(root, "etc", "cron.d", "renew")
+	writeFileWithParents(t, cronFile, "@daily root cp new.crt /etc/keylime/certs\n")
+	wantJobs(time.Minute, 0)
+	wantJobs(time.Hour, 1)
+	wantJobs(time.Minute, 1)
+	writeFileWithParents(t, cronFile, "")
+	wantJobs(time.Minute, 0)
 }

@@ -71,7 +71,7 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 	}
 	a.observeSecrets(ctx, f)
 	f.confinement = a.Confinement(ctx, s)
-	f.otherJobs = a.ConflictingJobs(ctx)
+	f.otherJobs = a.otherJobs(ctx)
 	if a.LocalChecks != nil {
 		f.local = a.LocalChecks(ctx, s)
 	}

@@ -3,6 +3,9 @@
 package agent
 
 import (
+	"context"
+	"time"
+
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -30,4 +33,18 @@ func (s *State) assessNotes(f *facts) {
 	for _, job := range f.otherJobs {
 		s.note(alarm.NoteOtherJob, job)
 	}
+}
+
+// otherJobs is like [Agent.ConflictingJobs], but trusts an empty result for an hour. The search reads
+// every timer and cron job of the host, and the scripts that they run.
+func (a *Agent) otherJobs(ctx context.Context) []string {
+	now := a.now()
+	if last := a.noOtherJobsAt.Load(); last != nil && now.Sub(*last) < time.Hour {
+		return nil
+	}
+	jobs := a.ConflictingJobs(ctx)
+	if len(jobs) == 0 {
+		a.noOtherJobsAt.Store(&now)
+	}
+	return jobs
 }
