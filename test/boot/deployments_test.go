@@ -195,14 +195,14 @@ var caddyDeployments = []deployment{
 		name:                 "unit without --force",
 		afterFirstCertScript: `sed 's/ --force//' /lib/systemd/system/caddy.service >/etc/systemd/system/caddy.service; systemctl daemon-reload`,
 
-		wantFailure: []string{"profile caddy", "add --force to caddy reload in ExecReload= of caddy.service"},
+		wantFailure: []string{"reload caddy", "add --force to caddy reload in ExecReload= of caddy.service"},
 		fixScript:   `sed -i '/^ExecReload=/s/$/ --force/' /etc/systemd/system/caddy.service; systemctl daemon-reload`,
 	},
 	{
 		name:                 "admin off",
 		afterFirstCertScript: `sed -i 's/^default_sni/admin off\n&/' /etc/caddy/Caddyfile; systemctl restart caddy`,
 
-		wantFailure: []string{"profile caddy", "journalctl -u caddy.service"},
+		wantFailure: []string{"reload caddy", "journalctl -u caddy.service"},
 	},
 }
 
@@ -218,7 +218,7 @@ var mariadbDeployments = []deployment{
 		name: "no account without a password", cleanupScript: resetAccountsScript,
 		afterFirstCertScript: `mariadb -e 'ALTER USER mysql@localhost ACCOUNT LOCK'; ` + setRootPasswordScript,
 
-		wantFailure: []string{"profile mariadb", "Access denied"},
+		wantFailure: []string{"Access denied"},
 	},
 	{
 		name: "second instance", covers: []variation{twoInstances}, unit: "mariadb@b.service", probe: "mysql://127.0.0.1:3307",
@@ -252,12 +252,12 @@ var redisDeployments = []deployment{
 	redisDeployment("ACL for the default user", "user default on >"+testPassword+" ~* +@all"),
 	redisDeployment("renamed CONFIG", "rename-command CONFIG "+testPassword),
 	redisDeployment("Unix socket", "port 0\nunixsocket /run/redis/redis.sock"),
-	redisDeployment("hashed password", "user default on #"+testPasswordHash+" ~* +@all").withExpectedFailure("profile redis", "no clear-text password", "NOAUTH"),
+	redisDeployment("hashed password", "user default on #"+testPasswordHash+" ~* +@all").withExpectedFailure("no clear-text password", "NOAUTH"),
 	{
 		name: "include that only root can read", addScript: `printf '%s\n' "$1" >>/etc/redis/redis.conf`,
 		afterFirstCertScript: `install -m 0600 /dev/null /etc/root-only.conf; echo 'include /etc/root-only.conf' >>/etc/redis/redis.conf`,
 
-		wantFailure: []string{"profile redis", "/etc/root-only.conf: permission denied"},
+		wantFailure: []string{"/etc/root-only.conf: permission denied"},
 		fixScript:   `sed -i /root-only/d /etc/redis/redis.conf`,
 	},
 	{

@@ -46,14 +46,14 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 
 	h.WriteFile("/root/fleet.toml", programsFleet)
 	output := h.mustRun("omen apply --yes")
-	wantLines(t, `hint from the host: add these lines in a new file /etc/mosquitto/conf.d/omen.conf, then run "systemctl restart mosquitto.service":`, output)
+	wantLines(t, "hint from the host: if the service has no certificate yet, …", output)
 	if !strings.Contains(output, "  certfile /etc/ssl/omen/mosquitto/mosquitto.crt\n") {
 		t.Errorf("omen apply does not print the line to add:\n%s", output)
 	}
 
 	h.WriteFile("/root/fleet.toml", programsFleet+extraPrograms)
-	wantLines(t, "bao: this machine: unknown profile shop\n"+
-		`  hint: this machine says: create a profile for it in /etc/omen-agent/profiles/shop.toml, then run the command again. For an example, run "omen-agent profiles nginx"`,
+	wantLines(t, "bao: unknown profile shop\n"+
+		`  hint: the host says: create a profile for it in /etc/omen-agent/profiles/shop.toml, then run the command again. For an example, run "omen-agent profiles nginx"`,
 		h.mustRun("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole := func(why string) {
 		t.Helper()
@@ -66,8 +66,8 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 	h.mustRun("omen-agent profiles nginx > /etc/omen-agent/profiles/shop.toml")
 	h.mustRun(`sed -i 's/"nginx.service"/"shop.service"\naction = "restart"/; s/:443"/:8443"/; /^folder/d' /etc/omen-agent/profiles/shop.toml`)
 	command := strings.TrimSpace(h.mustRun("sed -n '/^unit/=' /etc/omen-agent/profiles/shop.toml"))
-	wantLines(t, "bao: this machine: /etc/omen-agent/profiles/shop.toml:"+command+": unit shop.service does not exist\n"+
-		`  hint: this machine says: install the program, or name another unit. To list the units, run "systemctl list-unit-files --type=service"`,
+	wantLines(t, "bao: /etc/omen-agent/profiles/shop.toml:"+command+": unit shop.service does not exist\n"+
+		`  hint: the host says: install the program, or name another unit. To list the units, run "systemctl list-unit-files --type=service"`,
 		h.mustRun("omen apply --yes 2>&1; [ $? = 1 ]"))
 	wantNoRole("the host does not have the unit")
 

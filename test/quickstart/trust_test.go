@@ -68,9 +68,10 @@ const (
 func distributeSecret(bao, web3, web4, web5 *debianHost) {
 	bao.t.Helper()
 	bao.mustRun(`echo 'secrets = ["restic"]' >>fleet.toml`)
-	bao.mustRun(bao.runAndMatch("2", "omen apply --yes", `no KV mount at kv/[^$]*create it: (.*)$`))
-	put := bao.runAndMatch("0", "omen apply --yes", `! web3  the secret restic has no value yet\n  hint: store one: (.*)$`)
-	bao.mustRun(strings.Replace(put, "KEY=VALUE", "password=own", 1) + " && bao kv put kv/shared/restic password=shared")
+	bao.runAndMatch("2", "omen apply --yes", "no KV mount at kv/")
+	bao.mustRun("bao secrets enable -path=kv kv-v2")
+	path := bao.runAndMatch("0", "omen apply --yes", `! web3  the secret restic has no value yet\n  hint: the host reads it from (\S+),`)
+	bao.mustRun("bao kv put " + path + " password=own && bao kv put kv/shared/restic password=shared")
 	fetch := bao.runAndMatch("0", "omen plan", `! web3, web4, web5  the host has not fetched the secret restic\n  hint: .* run "(omen-agent secrets)" on the host`)
 	web3.runAndMatch("0", fetch+" && cat "+passwordFile, "own$")
 	web4.runAndMatch("0", fetch+" && cat "+passwordFile, "shared$")

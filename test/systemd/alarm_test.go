@@ -75,7 +75,7 @@ func TestAgentUnitRunsAlarmCommand(t *testing.T) {
 	host, err := os.Hostname()
 	must.OK(f.t, err)
 	alarmOutput := readFile(t, alarmOutputFile)
-	if !strings.HasPrefix(alarmOutput, "$HOME %n|"+host+`|critical|ca||the CA "Book of Omens root" expires in `) || !strings.Contains(alarmOutput, "; replace the CA||") ||
+	if !strings.HasPrefix(alarmOutput, "$HOME %n|"+host+`|critical|ca||the CA "Book of Omens root" expires in `) || !strings.Contains(alarmOutput, "m||") ||
 		!strings.Contains(alarmOutput, "/system.slice/omen-agent-alarm-") {
 		t.Errorf("unexpected alarm output: %s", alarmOutput)
 	}

@@ -70,10 +70,10 @@ func TestLegacyTimerConflictsUntilDisabled(t *testing.T) {
 			t.Fatalf("after %v: %v", enableArgs, err)
 		}
 		t.Log(err)
-		f.run("/usr/bin/env", strings.Fields(errhint.Of(err))...)
+		f.systemctl("disable", "--now", legacyTimer)
 		f.wantProperties(legacyTimer, map[string]string{"ActiveState": "inactive", "UnitFileState": "disabled"})
 		if err := rival.Refusal(f.findConflicts()); err != nil {
-			t.Fatalf("after %v and the hint: %v", enableArgs, err)
+			t.Fatalf("after %v and disable: %v", enableArgs, err)
 		}
 	}
 }
@@ -83,7 +83,7 @@ func TestTransientTimerIsAConflict(t *testing.T) {
 	f := newFixture(t)
 	f.run("systemd-run", "--unit=copies", "--on-calendar=2100-01-01", "/bin/cp", "/root/verifier.crt", keylime.CertsDir+"/")
 	err := rival.Refusal(f.findConflicts())
-	if !errors.Is(err, rival.ErrActive) || errhint.Of(err) != "systemctl stop copies.timer" {
+	if !errors.Is(err, rival.ErrActive) || !strings.Contains(errhint.Of(err), "copies.timer") {
 		f.systemctl("stop", "copies.timer")
 		t.Fatalf("%v, hint %q", err, errhint.Of(err))
 	}

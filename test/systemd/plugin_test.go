@@ -35,7 +35,7 @@ func TestPluginRemovalKeepsFiles(t *testing.T) {
 	} {
 		output := f.run("sh", "-ec", strings.NewReplacer("FILE", pluginFile, "NAME", pluginPackage).Replace(commands))
 		programs, err := filepath.Glob(pluginDir + "/openbao*")
-		if err != nil || len(programs) != 1 || !strings.Contains(output, "rm "+programs[0]) {
+		if err != nil || len(programs) != 1 || !strings.Contains(output, programs[0]+" was kept") {
 			t.Errorf("%s: left %v, %v\n%s", commands, programs, err, output)
 		}
 		for _, program := range programs {

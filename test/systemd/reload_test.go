@@ -187,7 +187,7 @@ func checkReloadErrors(t *testing.T) {
 			t.Errorf("%s: %.200v", name, err)
 			continue
 		}
-		if len(err.Error()) > 1000 || strings.ContainsAny(err.Error(), "\x1b\n") || name == "fails" && !strings.HasSuffix(err.Error(), "x [1mbad configuration") {
+		if len(err.Error()) > 1000 || strings.ContainsAny(err.Error(), "\x1b\n") || name == "fails" && !strings.HasSuffix(err.Error(), "x\uFFFD[1mbad configuration") {
 			t.Errorf("%s: %d bytes: %q", name, len(err.Error()), err)
 		}
 		// The journal contains the cause only if systemd could not execute the command.

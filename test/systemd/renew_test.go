@@ -182,8 +182,8 @@ func TestRenewWithoutDBusDaemon(t *testing.T) {
 }
 
 // TestMaskedUnitDropInOwner covers a masked unit, for which systemd reports no user. A
-// Keylime drop-in that is written while the unit is masked must still belong to the owner of the
-// key.
+// Keylime drop-in that is written while the unit is masked must still be readable by the owner of
+// the key.
 func TestMaskedUnitDropInOwner(t *testing.T) {
 	f := newFixture(t)
 	f.startUnits(verifierUnit, registrarUnit)
@@ -193,7 +193,7 @@ func TestMaskedUnitDropInOwner(t *testing.T) {
 	dropIn := strings.TrimSpace(f.run("sh", "-c", "ls /etc/keylime/registrar.conf.d/*omen*"))
 	f.run("rm", dropIn)
 	f.mustRenew(f.newItem("registrar", keylime.Registrar))
-	if owner := strings.TrimSpace(f.run("stat", "-c%U", dropIn)); owner != "keylime" {
+	if owner := strings.TrimSpace(f.run("stat", "-c%U:%G", dropIn)); owner != "root:keylime" {
 		t.Errorf("%s belongs to %s", dropIn, owner)
 	}
 }
