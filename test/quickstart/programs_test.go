@@ -78,6 +78,6 @@ func TestBuiltinAndCustomProfiles(t *testing.T) {
 		"       spire-client: add bao.example.test", h.mustRun("omen plan; [ $? = 10 ]"))
 	output = h.mustRun("omen apply --yes")
 	wantLines(t, "bao  shop          shop.example.test in use, expires 2026-12-19 15:17:04 UTC\n"+
-		"hint from the host: add these lines to SPIRE's agent.conf, then restart the SPIRE agent:", output)
+		`private_key_path = "/etc/ssl/omen/spire-client/spire-client.key"`, output)
 	wantLines(t, "nothing to do: OpenBao matches the fleet file", h.mustRun("omen plan"))
 }
