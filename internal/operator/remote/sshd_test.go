@@ -44,13 +44,16 @@ func startSSHServer(t *testing.T, options ...string) *testSSHServer {
 	sshd.Stderr = t.Output()
 	must.OK(t, sshd.Start())
 	t.Cleanup(func() { _ = sshd.Process.Kill(); _ = sshd.Wait() })
+	// A connection would prove nothing, because another test can take the port before sshd binds it.
+	var portIsTaken bool
 	wait.For(t, time.Minute, "sshd to listen", func() bool {
-		conn, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err == nil {
-			_ = conn.Close()
-		}
-		return err == nil
+		log, _ := os.ReadFile(s.configDir + "/log") // sshd may not have created it yet
+		portIsTaken = strings.Contains(string(log), "Address already in use")
+		return portIsTaken || strings.Contains(string(log), "Server listening")
 	})
+	if portIsTaken {
+		return startSSHServer(t, options...)
+	}
 	s.setUpClient(t)
 	s.tempDir = must.Get(createPrivateDir())(t)
 	t.Setenv("TMPDIR", s.tempDir)
