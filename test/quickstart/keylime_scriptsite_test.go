@@ -21,7 +21,7 @@ import (
 
 const scriptSiteDomain = "keylime.funlab.casa"
 
-// selfSignedOpenBaoScript leaves an OpenBao that has no plugin directory, and that nobody verifies.
+// selfSignedOpenBaoScript leaves an OpenBao that has no plugin directory, and a shell that skips TLS verification.
 const selfSignedOpenBaoScript = `set -e
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=OpenBao \
 	-addext subjectAltName=DNS:bao.example.test -keyout /etc/openbao/tls.key -out /etc/openbao/tls.crt

@@ -41,7 +41,7 @@ func (a *Agent) updatePins(ctx context.Context, loginKeyState string) {
 	}
 }
 
-// Confinement says whether the login key confines the Keylime agent.
+// Confinement is the result of checking the Keylime agent's pinned settings.
 type Confinement struct {
 	Err        error    // why it does not
 	Overridden []string // descriptions of the settings that a pin overrides

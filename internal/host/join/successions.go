@@ -21,7 +21,7 @@ type successionsFile struct {
 	Pending []succession `json:"pending"`
 }
 
-// A succession holds the names of two certificates.
+// A succession is the stored form of a [takeover]. It has nothing to do with CA rotations.
 type succession struct {
 	Predecessor string `json:"predecessor"`
 	Successor   string `json:"successor"`

@@ -10,7 +10,7 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// arrivalWindow is how long one arrival causes follow-up polls. It ends the polls for a host that is off.
+// arrivalWindow limits the follow-up polls for one arrival, so that they end for a host that is off.
 const arrivalWindow = 2 * time.Minute
 
 // arrival identifies one wait for a host's first verdict. Only an operator changes the revision, and a

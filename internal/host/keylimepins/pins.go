@@ -43,7 +43,7 @@ type agentUnit struct {
 	name        string
 	programs    []string
 	environment []string         // a variable from an environment file has an empty value
-	files       keylime.Settings // from Keylime's configuration files alone
+	files       keylime.Settings // from Keylime's configuration files, without the environment
 }
 
 // lookup returns the last value that the unit gives to a variable.

@@ -100,7 +100,7 @@ func IsSilent(h openbao.Host, now time.Time) bool {
 	return now.Sub(h.LastSeen) > 3*CheckInInterval(h.Report)
 }
 
-// NeedsAssessment reports whether a host's record alone suggests a finding of "omen status". Commands with
+// NeedsAssessment reports whether a host's record suggests a finding of "omen status". Commands with
 // another purpose assess only such hosts, because an assessment costs about as much as a plan.
 func NeedsAssessment(h openbao.Host, now time.Time) bool {
 	switch {
