@@ -3,7 +3,11 @@
 package hookunit
 
 import (
+	"context"
+	"errors"
+	"net"
 	"testing"
+	"testing/synctest"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
@@ -25,4 +29,20 @@ func TestStoppedUnitIsDownUnlessItsSocketListens(t *testing.T) {
 			t.Errorf("with an %s socket: got %t", state, got)
 		}
 	}
+}
+
+type unreachableUnit struct{ service.Controller }
+
+func (unreachableUnit) Name() string                { return "relay.service" }
+func (unreachableUnit) Alive(context.Context) error { return net.ErrClosed }
+
+func TestUnknownStateIsNeitherDownNorFine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if IsDown(t.Context(), unreachableUnit{}, "") {
+			t.Error("a rollback would restart a unit that may be running")
+		}
+		if err := Check(t.Context(), "hook", unreachableUnit{}, ""); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("got %v, want the error of the status query", err)
+		}
+	})
 }
