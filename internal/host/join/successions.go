@@ -16,6 +16,8 @@ import (
 // gains a name can tell that it is a successor, but a later join may prune the predecessor.
 const successionsPath = install.DefaultStateDir + "/state/takeovers"
 
+const successionsVersion = 1
+
 type successionsFile struct {
 	Version int          `json:"version"`
 	Pending []succession `json:"pending"`
@@ -29,17 +31,23 @@ type succession struct {
 
 func (s takeover) names() succession { return succession{s.predecessor.Name, s.successor.Name} }
 
-// readSuccessions treats a corrupt file as empty. The join still deletes nothing that may be in use.
-func readSuccessions() ([]succession, error) {
-	var file successionsFile
-	if err := statedir.ReadJSON(successionsPath, &file); statedir.IsUnreadable(err) {
-		return nil, err
+// isUnknown reports whether the file is corrupt, or has another version's format.
+func (f successionsFile) isUnknown() bool { return f.Version != successionsVersion }
+
+func readSuccessions() (successionsFile, error) {
+	file := successionsFile{Version: successionsVersion} // a missing file lists nothing
+	err := statedir.ReadJSON(successionsPath, &file)
+	if statedir.IsUnreadable(err) {
+		return successionsFile{}, err
 	}
-	return file.Pending, nil
+	if err != nil {
+		file = successionsFile{}
+	}
+	return file, nil
 }
 
 func saveSuccessions(takeovers []takeover) error {
-	file := successionsFile{Version: 1}
+	file := successionsFile{Version: successionsVersion}
 	for _, s := range takeovers {
 		if s.successor.Observed != observed.InUse { // a service without a probe may yet exit
 			file.Pending = append(file.Pending, s.names())

@@ -41,11 +41,11 @@ type takeover struct {
 // checkSuccessors returns an error if a successor has failed. Otherwise it returns why certificates must stay
 // for now, keyed by their names. before holds the host's certificates before the update.
 func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []agent.Certificate) (held map[string]error, err error) {
-	pending, err := readSuccessions()
+	stored, err := readSuccessions()
 	if err != nil {
 		return nil, err
 	}
-	if len(pending) == 0 && !slices.ContainsFunc(before, j.isUnlisted) {
+	if len(stored.Pending) == 0 && !slices.ContainsFunc(before, j.isUnlisted) {
 		return nil, ctx.Err()
 	}
 	deadline := time.Now().Add(successorSettleTime)
@@ -57,7 +57,7 @@ func (j *Join) checkSuccessors(ctx context.Context, a *agent.Agent, before []age
 		if err := ctx.Err(); err != nil { // an interrupted check reports a failed successor as unknown
 			return nil, err
 		}
-		takeovers := j.findTakeovers(before, status, pending)
+		takeovers := j.findTakeovers(before, status, stored)
 		if err := saveSuccessions(takeovers); err != nil {
 			return nil, err
 		}
@@ -78,7 +78,11 @@ func (j *Join) isUnlisted(c agent.Certificate) bool {
 	return !hasProfile(j.Command.Programs, c.Config.ProfileName()) || j.removes(c.Config)
 }
 
-func (j *Join) findTakeovers(before []agent.Certificate, now *agent.Status, pending []succession) (found []takeover) {
+func (j *Join) findTakeovers(before []agent.Certificate, now *agent.Status, stored successionsFile) (found []takeover) {
+	baseline := before
+	if stored.isUnknown() {
+		baseline = nil // a certificate may have gained any shared name in an earlier join
+	}
 	for _, old := range before {
 		for _, next := range now.Certificates {
 			if !j.isUnlisted(old) || old.Name == next.Name || j.removes(next.Config) {
@@ -88,7 +92,7 @@ func (j *Join) findTakeovers(before []agent.Certificate, now *agent.Status, pend
 			if i := slices.IndexFunc(now.Unverified, func(u install.UnverifiedCertificate) bool { return u.Certificate == next.Name }); i >= 0 {
 				s.unverified = &now.Unverified[i]
 			}
-			if s.sharesPortOrNewName(before) || slices.Contains(pending, s.names()) {
+			if s.sharesPortOrNewName(baseline) || slices.Contains(stored.Pending, s.names()) {
 				found = append(found, s)
 			}
 		}

@@ -3,6 +3,7 @@
 package join
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"os"
@@ -29,7 +30,7 @@ service.unit = "next.service"
 
 func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 	for name, tc := range map[string]struct {
-		state                                           string
+		state, record                                   string
 		isVerified, isUnrelated, force, isGone, isStuck bool
 		wantErr                                         string
 		wantKept                                        bool
@@ -40,6 +41,8 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 		"forced":                 {state: "active", force: true},
 		"failed, but forced":     {state: "failed", force: true},
 		"idle job":               {state: "inactive", isVerified: true, wantKept: true},
+		"corrupt record":         {state: "inactive", record: `{"version": 1, "pend`, isVerified: true, wantKept: true},
+		"newer record":           {state: "inactive", record: `{"version": 2}`, isVerified: true, wantKept: true},
 		"unrelated failure":      {state: "failed", isUnrelated: true},
 		"unrelated and stopped":  {state: "inactive", isUnrelated: true},
 		"old unit is gone":       {state: "active", isVerified: true, isGone: true, wantKept: true},
@@ -54,7 +57,7 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 				writeFile(t, install.DefaultStateDir+"/next/doubts", `{"version": 1, "doubts": [{"certificate": "next", "reason": "new"}]}`)
 			}
 			if !tc.isUnrelated {
-				writeFile(t, successionsPath, `{"version": 1, "pending": [{"predecessor": "web", "successor": "next"}]}`)
+				writeFile(t, successionsPath, cmp.Or(tc.record, `{"version": 1, "pending": [{"predecessor": "web", "successor": "next"}]}`))
 			}
 			if !tc.isGone {
 				f.systemd.SetUnit("web.service", nil)
@@ -79,7 +82,7 @@ func testPredecessorStaysUntilSuccessorWorks(t *testing.T, sim *tpmsim.TPM) {
 				wantContent(t, f.ConfigPath, before)
 				return
 			}
-			if pending := must.Get(readSuccessions())(t); tc.wantKept && len(pending) != 1 {
+			if pending := must.Get(readSuccessions())(t).Pending; tc.wantKept && len(pending) != 1 {
 				t.Errorf("the next join would find the successions %v", pending)
 			}
 			after := string(must.Get(os.ReadFile(f.ConfigPath))(t))
