@@ -42,7 +42,7 @@ func TestMachineLife(t *testing.T) {
 func (s *site) setUp() {
 	s.enrolGuest("login_key = true")
 	s.runAndMatch("0", "omen host node1", `^login key +required`)
-	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", `install -D [^"]+`)
+	s.guest.runAndMatch("0", "omen-agent doctor --check keylime-ima --json", "IMA measures no programs", "Measure programs")
 	s.mustRun(`sed -i '/^\[host.node1\]/a boot = "signed"' fleet.toml`)
 	s.runAndMatch("0", "omen apply --yes", `signer "Debian Secure Boot CA"`)
 	s.runAndMatch("0", "omen host node1", `kernel command line "root=UUID=`+rootUUID)
