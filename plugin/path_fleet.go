@@ -213,10 +213,9 @@ Programs that change hosts, roles and policies use this path as a lock. Read the
 then write it back with the field busy before your first change. The response contains the
 next revision, which only you know. Send the latest revision with each further write.
 
-A write with any other revision fails, and the error says who holds the lock and since
-when. Set done to release the lock. If your program stops, the lock expires by itself.
+A write with any other revision fails, and the error says who holds the lock and since when.
+If your program stops, the lock expires by itself.
 
-join_document names the document for new hosts. The omen command reads the fleet's
-addresses from that document.
+The omen command reads the fleet's addresses from the document in join_document.
 `
 )

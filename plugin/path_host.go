@@ -285,15 +285,8 @@ const (
 A TPM that is not listed in a host record cannot log in, unless the role's way_in
 allows it to become a host.
 
-List the TPM IDs of all of the machine's endorsement keys in tpm_ids. The host logs in with
-the first one. The others are reserved, so that the machine cannot enrol under a second
-name. The server treats an unlisted endorsement key as another machine.
-
-If you do not know the TPM ID, set ek_certificate_sha256 or ek_issuer_serial instead. The
-first login adds the TPM ID.
-
-With pcr_digests, a login is refused unless the digest over the role's PCRs is one of
-them or the role's baselines accept it.
+List the TPM IDs of all of the machine's endorsement keys in tpm_ids. The server treats an
+unlisted endorsement key as another machine.
 
 Deleting a host, or removing a TPM ID or certificate from it, leaves a tombstone. The
 TPM cannot be enrolled again until you delete the tombstone. Changing the first TPM ID

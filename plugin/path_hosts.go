@@ -69,8 +69,7 @@ func (b *backend) listHostsDetailed(ctx context.Context, req *logical.Request, d
 const (
 	hostsDetailedSynopsis    = "List the hosts with their details, page by page."
 	hostsDetailedDescription = `
-Each page has at most 1000 hosts, sorted by name. To get the next page, set after to the
-last name on the previous page. The active node handles the request, because only it knows
-when hosts last logged in.
+Hosts are sorted by name. The active node handles the request, because only it knows when
+hosts last logged in.
 `
 )

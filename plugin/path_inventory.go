@@ -133,17 +133,16 @@ func validateEntry(raw map[string]any, d *framework.FieldData) error {
 const (
 	inventorySynopsis    = "Import many hosts in one request."
 	inventoryDescription = `
-Each entry of hosts is an object with name and the fields of host/:name. An entry for an
-existing host changes only the fields that it contains. Hosts that are not listed stay
-unchanged. TPM IDs may omit the prefix sha256-, and fingerprints may contain colons.
+An entry for an existing host changes only the fields that it contains. Hosts that are not
+listed stay unchanged. TPM IDs may omit the prefix sha256-, and fingerprints may contain
+colons.
 
 OpenBao accepts about a thousand strings in one request. For a longer list, pass the JSON
 array as one string, or pass a CSV table whose first line names the fields. CSV may have a
 byte-order mark or be in UTF-16, as spreadsheets save it. Empty cells are ignored. Separate
 several values in one cell with spaces, commas or semicolons.
 
-All entries are checked first. If one is refused, nothing is changed, and the request fails
-with status 400 and the reasons in data.
+All entries are checked first. A refusal has status 400, and the reasons in data.
 
 The hosts are then written in batches, and each is checked again. If that fails, or takes
 longer than 45 seconds, the error says how many hosts were written. Import the same list

@@ -189,7 +189,6 @@ ID and the attestation key.
 pending_limit in config limits the number of waiting TPMs. An entry expires after a week, and
 the TPM can then ask again.
 
-Text from the TPM's certificate is quoted, so that it cannot control your terminal. The role and
-the suggested name come from the host and are not verified.
+Text from the TPM's certificate is quoted, so that it cannot control your terminal.
 `
 )

@@ -250,21 +250,13 @@ func (b *backend) deleteRole(ctx context.Context, req *logical.Request, d *frame
 const (
 	roleSynopsis    = "Manage roles, which define what a login must prove and which token it returns."
 	roleDescription = `
-A host names a role when it logs in. The role must be listed in its host record. way_in
-defines how an unknown TPM becomes a host.
+A host names a role when it logs in. The role must be listed in its host record.
 
 The host quotes the PCRs of the role, and those that its signed boot policy needs.
 The checks pcr_values, secure_boot,
 secure_boot_keys and boot_components then decide whether its boot is accepted. If all are
 off, the boot is checked only for hosts with pcr_digests or a signed boot policy, and
 OpenBao returns a warning.
-
-A machine has one TPM ID for each endorsement key, and its attestation key does not
-identify it. To block a machine reliably, allow one type of key (ek_key_types) in all
-roles, or list all of its TPM IDs in host records.
-
-By default, tokens are batch tokens that are valid for two minutes. They are valid for at most
-15 minutes and cannot be renewed.
 
 If the role changes during a login, the login is refused as state and the host tries again.
 Deleting a role does not remove it from host records, so a new role with the same name applies

@@ -200,11 +200,10 @@ A ticket is 32 random bytes. It is returned only once, in a wrapped response tha
 unwrapped only once. OpenBao stores only its SHA-256, the ticket_id.
 
 An unknown TPM that logs in with a ticket becomes the host that the ticket names, with the
-ticket's roles. A ticket is valid for at most 24 hours and never changes an existing host.
-Deleting a ticket does not delete its host.
+ticket's roles. A ticket never changes an existing host. Deleting a ticket does not delete its
+host.
 
-Prefer tpm_id, which binds the ticket to one TPM. With any_tpm, anyone who has the ticket can
-enrol any machine under this name. If a second TPM presents a used ticket, it is refused and an
-alarm is raised.
+Prefer tpm_id, which binds the ticket to one TPM. If a second TPM presents a used ticket, it
+is refused and an alarm is raised.
 `
 )

@@ -134,7 +134,6 @@ baseline. To accept the boot state, pass its state_id to baseline/:name/promote.
 A verdict is stored only when it differs from the previous one. Component names come from the
 host and are not verified. Only their digests are compared.
 
-last_refusal says why the last login attempt was refused after the host had proven its TPM.
-The active node keeps it in memory.
+last_refusal covers only logins in which the host has proven its TPM.
 `
 )

@@ -123,10 +123,9 @@ func pathName(pattern string) string {
 	}
 }
 
-// renderPath renders the synopsis of a path and its tables of methods, request fields and response
-// fields.
+// renderPath renders a path's tables of methods, request fields and response fields.
 func renderPath(path, list *framework.Path, name string) string {
-	text := toMarkdown(path.HelpSynopsis) + "\n\n| Method | Path | Description |\n|---|---|---|\n"
+	text := "| Method | Path | Description |\n|---|---|---|\n"
 	if list != nil {
 		text += renderEndpoints(list, listPathName(name))
 	}

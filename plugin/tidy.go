@@ -242,9 +242,8 @@ func (b *backend) tidyVerdicts(ctx context.Context, s logical.Storage) (int, err
 const (
 	tidySynopsis    = "Remove expired records."
 	tidyDescription = `
-Tidying removes expired tickets, approvals and baseline entries, TPMs that have waited a week
-for approval, and the verdicts of deleted hosts. It also removes used tickets after 30 days,
-unless their host still exists with the same TPM.
+Besides expired records, tidying removes used tickets after 30 days, unless their host still
+exists with the same TPM.
 
 The active node tidies once an hour.
 `
