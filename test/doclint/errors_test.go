@@ -25,28 +25,28 @@ func stringConstants(t *testing.T, file, typeName string) []string {
 	return found
 }
 
-// TestRejectionRulesAreDocumented checks that the documentation has a row for every rejection rule.
-// The row must state correctly whether the host may restart the login.
+// TestRejectionRulesAreDocumented checks that the protocol names every rejection rule, and lists
+// exactly those after which the host may restart the login.
 func TestRejectionRulesAreDocumented(t *testing.T) {
-	body := findSection(t, readFile(t, protocolDoc), "## Rejection rules")
+	text := readFile(t, protocolDoc)
+	body := findSection(t, text, "## Rejection rules")
+	_, rest, _ := strings.Cut(body, "Retry once with a new challenge after")
+	retried, _, _ := strings.Cut(rest, ".")
 	for _, name := range stringConstants(t, "attest/refusal.go", "Rule") {
-		rule := attest.Rule(name)
+		rule, span := attest.Rule(name), "`"+name+"`"
 		if !rule.Known() {
 			t.Errorf("rule %s is not known", rule)
 		}
-		want := "no"
-		if rule.NeedsNewChallenge() {
-			want = "yes"
+		if !strings.Contains(text, span) {
+			t.Errorf("the protocol lacks the rule %s", rule)
 		}
-		if row := findRow(body, name); len(row) != 3 || row[2] != want {
-			t.Errorf("rule %s: row %v, start over is %s", rule, row, want)
+		if got := strings.Contains(retried, span); got != rule.NeedsNewChallenge() {
+			t.Errorf("rule %s: listed for a retry is %t, want %t", rule, got, !got)
 		}
 	}
-	for _, row := range tableRows(body) {
-		for _, name := range codeSpans(row[0]) {
-			if !attest.Rule(name).Known() {
-				t.Errorf("%s is not a rule", name)
-			}
+	for _, name := range codeSpans(rest) {
+		if !strings.HasPrefix(name, "omen: ") && !attest.Rule(name).Known() {
+			t.Errorf("%s is not a rule", name)
 		}
 	}
 }

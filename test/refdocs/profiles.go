@@ -3,7 +3,6 @@
 package refdocs
 
 import (
-	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,8 +17,8 @@ type profile struct {
 	Name, Usage, Probe          string
 	Comment                     []string // paragraphs of the file's first comment
 	Directory, Unit, Owner, Key string
-	Files                       []string
-	Reload                      string
+	Combined                    string
+	Reload                      string // empty for a plain reload of the unit
 	Setups                      []setup
 }
 
@@ -65,11 +64,8 @@ func describeProfile(name string, file *config.Program) profile {
 		Name: name, Usage: certificate.Usage, Probe: file.Service.Probe, Comment: commentParagraphs(string(file.Text)),
 		Directory: withName(alternatives(directories)), Unit: alternatives(file.Service.Unit),
 		Owner: alternatives(file.Files.Owner), Key: alternatives(file.Key),
-		Files:  []string{name + ".crt", name + ".key", "ca.crt"},
-		Reload: placeholders.Replace(reloadMethod(file)),
-	}
-	if combined != "" {
-		p.Files = append(p.Files, combined)
+		Combined: combined,
+		Reload:   placeholders.Replace(reloadMethod(file)),
 	}
 	for i, entry := range file.Add {
 		entry, condition := cutCondition(entry)
@@ -80,7 +76,12 @@ func describeProfile(name string, file *config.Program) profile {
 		} else if i > 0 {
 			introduction = "Otherwise, add these lines "
 		}
-		p.Setups = append(p.Setups, setup{cell(introduction + quotedCommand.ReplaceAllString(instruction, "`$1`")), lines})
+		instruction = cell(introduction + quotedCommand.ReplaceAllString(instruction, "`$1`"))
+		if last := len(p.Setups) - 1; last >= 0 && p.Setups[last].Lines == lines {
+			p.Setups[last].Instruction = strings.TrimSuffix(p.Setups[last].Instruction, ":") + ".\n\n" + instruction
+			continue
+		}
+		p.Setups = append(p.Setups, setup{instruction, lines})
 	}
 	return p
 }
@@ -95,8 +96,10 @@ func reloadMethod(file *config.Program) string {
 		return "runs `" + command + "`"
 	case file.Service.Action == config.ActionNone || len(file.Service.Unit) == 0:
 		return "not needed"
+	case file.Service.Action == config.ActionRestart:
+		return "restarts the unit"
 	}
-	return cmp.Or(file.Service.Action, config.ActionReload) + "s the unit"
+	return ""
 }
 
 var (

@@ -123,7 +123,7 @@ func CheckReference(t *testing.T, app *kong.Application, info clidoc.ManPageInfo
 		updateCommand = "go test ./cmd/omen ./cmd/omen-agent -run TestReference -update"
 	)
 	page := "# " + app.Name + " command reference\n\n<!-- Generated from the program's help. To update it, run: " + updateCommand + " -->\n\n" +
-		introduction + "\n" + clidoc.Markdown(app, info)
+		introduction + " See also [the exit codes](errors.md#exit-codes-of-" + app.Name + ").\n" + clidoc.Markdown(app, info)
 	file := dir + "/commands-" + app.Name + ".md"
 	if update {
 		must.OK(t, os.MkdirAll(dir, 0o755))

@@ -11,7 +11,7 @@ import (
 )
 
 // Markdown returns the body of the program's command reference, without a title. Of info, it uses
-// only the environment variables and the exit codes.
+// only the environment variables.
 func Markdown(app *kong.Application, info ManPageInfo) string {
 	w := newMarkdownWriter()
 	root := visibleCommands(app)[0]
@@ -25,7 +25,6 @@ func Markdown(app *kong.Application, info ManPageInfo) string {
 	}
 	w.writeSection("Global flags", "Flag", flagEntries(root.flags))
 	w.writeSection("Environment variables", "Variable", info.Environment)
-	w.writeSection("Exit codes", "Code", info.ExitCodes)
 	for _, group := range root.groups() {
 		fmt.Fprintf(w, "\n## %s\n", group.title)
 		for _, c := range group.commands {
