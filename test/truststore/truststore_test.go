@@ -191,7 +191,7 @@ func TestTrustStoreLifecycle(t *testing.T) {
 	h.mustShell("/usr/sbin/update-ca-certificates && omen-agent verify")
 	h.mustShell("rm /usr/local/share/ca-certificates/omen-*; omen-agent status; true", "does not have the roots that agent.toml specifies; omen-agent renew")
 	h.mustShell("omen-agent renew && omen-agent verify")
-	h.mustShell("! omen-agent forget", "omen-agent uninstall")
+	h.mustShell("! omen-agent forget", "still has roots", "Uninstall omen-agent from a host")
 	h.mustShell("omen-agent uninstall", "removed")
 	wantStoreUnchanged("uninstall")
 
