@@ -140,7 +140,8 @@ func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
 
-	f.bao.mustRun("! test -e /var/tmp/mail && omen quarantine --yes web4")
+	f.bao.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: bao root$", "^warning test")
+	f.bao.mustRun("! grep fleet /var/tmp/mail && omen quarantine --yes web4")
 	f.bao.runAndMatch("0", "! systemctl start omen-status.service && cat /var/tmp/mail", "^warning fleet : web4 .*quarantined")
 	f.bao.runAndMatch("0", "BAO_ADDR=https://127.0.0.1:1 omen status --alert /usr/local/bin/omen-alert; cat /var/tmp/mail", "^critical fleet")
 	f.bao.mustRun("omen enable --yes web4")

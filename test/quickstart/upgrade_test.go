@@ -130,7 +130,7 @@ func TestUpgradeRepairsOverwrittenPlugin(t *testing.T) {
 
 	// The omen-agent packages of the two releases also have the same version.
 	const sameVersion = "omen apply --yes --package " + releases.V02b + "/omen-agent_*.deb"
-	f.bao.runAndMatch("0", sameVersion, `^web3 +upgraded omen-agent v0.2.0 → 0.2.0`)
+	f.bao.runAndMatch("0", sameVersion, `^web3 +reinstalled omen-agent v0.2.0 → 0.2.0`)
 	f.web.mustRun("omen-agent report") // v0.2a lacks this command
 	f.upgrade()
 }
