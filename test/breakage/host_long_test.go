@@ -67,7 +67,7 @@ func TestHostFaultsReachEveryView(t *testing.T) {
 		{"chmod -x /etc/nginx/hook", "chmod +x /etc/nginx/hook", "not executable"},
 		{`cd /etc/nginx && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout old.key -out old.crt -subj /CN=old &&
 			sed -i '$i server { listen 443 ssl; server_name www.example.test; ssl_certificate old.crt; ssl_certificate_key old.key; }' test.conf` + reloadNginx,
-			"cp /etc/nginx/good.conf /etc/nginx/test.conf" + reloadNginx, "clients of www.example.test get another"},
+			"cp /etc/nginx/good.conf /etc/nginx/test.conf" + reloadNginx, "for www.example.test, but now presents another"},
 	} {
 		e.mustRunOnWeb(tc.inject)
 		wait.For(t, time.Minute, tc.text, func() bool { return strings.Contains(e.runOnWeb("omen-agent status --json").Stdout, tc.text) })
