@@ -209,7 +209,7 @@ func TestStatusAndVerify(t *testing.T) {
 	h.stopService(ctx, t)
 	before := snapshotInstallDirs(t, h.Host)
 	got := runAgent(ctx, t, h.Host, "verify")
-	failureCase{wantCode: 8, wantStep: "probe agent", wantError: "a service does not present the installed certificate"}.checkResult(t, got)
+	failureCase{wantCode: 8, wantStep: "probe agent", wantError: `the check "installed certificate is served" failed`}.checkResult(t, got)
 	rows := strings.Join(strings.Fields(got.Stdout), " ")
 	if !strings.Contains(rows, "FAILED agent installed certificate is served") || !strings.Contains(rows, "ok agent installed valid until") {
 		t.Errorf("unexpected verify output:\n%s", got.Stdout)

@@ -271,7 +271,7 @@ func (s *State) Verify(ctx context.Context) (findings []install.Finding, err err
 			return allFindings, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("check of Keylime agent %s failed: %s: %w", f.Agent, f.Check, f.Err))
 		}
 		if f.Err != nil {
-			return allFindings, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("a service does not present the installed certificate: %s: %w", f.Check, f.Err))
+			return allFindings, step.Wrap(StepProbe, f.Certificate, fmt.Errorf("the check %q failed: %w", f.Check, f.Err))
 		}
 	}
 	return allFindings, forEach(storeFindings, func(f install.Finding) error { return step.Wrap(StepProbe, f.Certificate, f.Err) })
