@@ -118,9 +118,8 @@ func (m *Metrics) Text() ([]byte, error) {
 		return nil, fmt.Errorf("gather metrics: %w", err)
 	}
 	var out bytes.Buffer
-	encoder := expfmt.NewEncoder(&out, textFormat)
-	for _, family := range families {
-		if err := encoder.Encode(family); err != nil {
+	for _, family := range families { // expfmt.NewEncoder would link in the encoders of all formats
+		if _, err := expfmt.MetricFamilyToText(&out, family); err != nil {
 			return nil, fmt.Errorf("encode metrics: %w", err)
 		}
 	}
