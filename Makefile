@@ -77,7 +77,7 @@ VM = $(filter amd64,$(shell $(GO) env GOARCH))
 # The part versions downloads a third party's build of OpenBao, which BAO rules out.
 PARTS = install manual keylime services faults crashes e2e core $(if $(filter 1,$(FULL)),tools $(if $(BAO),,versions) $(if $(VM),guests))
 
-test-long: root servers build packages ## run the slow tests on a sample of their matrices (needs root; about an hour on two cores) [FULL=1] [SAMPLE=number] [PARTS="keylime core"]
+test-long: root servers build packages ## run the slow tests on a sample of their matrices (needs root; one to two hours on two cores) [FULL=1] [SAMPLE=number] [PARTS="keylime core"]
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent ./test/soak/soaker
 	@$(GO) build -race -trimpath -buildvcs=false -ldflags '$(LDFLAGS)' -o bin/race/ ./cmd/omen-agent ./cmd/openbao-plugin-auth-tpm
 	@cp bin/fake-keylime-agent bin/race/
