@@ -120,6 +120,22 @@ func NewAttestations(stored *keylimestate.Fleet) *Attestations {
 	return index
 }
 
+// KeepStates replaces what the polls have reported with an earlier read. The operators' settings stay
+// current, and so does the record of a host that has failed.
+func (index *Attestations) KeepStates(earlier *Attestations) {
+	for i, h := range index.Hosts {
+		before, isKnown := earlier.byName[h.Name]
+		hasFailed := h.Status.State == keylimestate.Failing || h.ProvenViolation() != nil
+		if !isKnown || hasFailed {
+			continue
+		}
+		h.Status = before.Status
+		h.Binding = before.Binding
+		index.Hosts[i] = h
+		index.byName[h.Name] = h
+	}
+}
+
 // Record returns the Keylime record of host, or the zero record if it has none.
 func (index *Attestations) Record(host string) keylimestate.Record { return index.byName[host].Record }
 

@@ -112,7 +112,9 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 	}
 	step.Action = func(bao *openbao.Client) error {
 		// Compare again under the lock, because changes made with the bao CLI do not take the lock.
-		observed, diff := r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts, SkipOtherRoles: r.Immediate, KeepReports: observed.Hosts})
+		observed, diff := r.compare(bao, snapshot.PlanQuery{
+			Hosts: r.OnlyHosts, SkipOtherRoles: r.Immediate, KeepReports: observed.Hosts, KeepAttestations: observed.Keylime,
+		})
 		plan.CheckUnchanged(bao, planned, plan.ShellCommands(diff.Changes()))
 		return (&applier{Rollout: r, observed: observed}).run(bao, diff)
 	}

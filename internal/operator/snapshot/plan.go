@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/loginkey"
@@ -22,6 +23,8 @@ type PlanQuery struct {
 	// KeepReports holds the host records of an earlier read, whose reports replace the current ones. Otherwise,
 	// any host could invalidate a plan by reporting while the operator reads it.
 	KeepReports map[string]openbao.Host
+	// KeepAttestations does the same for what the polls of Keylime have reported. It may be nil.
+	KeepAttestations *keylimestatus.Attestations
 }
 
 // ForPlan reads the sections that [planner.Compare] needs. An unreadable section stops the client, because a
@@ -68,6 +71,9 @@ func ForPlan(bao *openbao.Client, file *fleet.Fleet, q PlanQuery) *planner.Obser
 	r.fillCertificates(o)
 	r.fillSecrets(o, entries)
 	r.fillKeylime(o)
+	if q.KeepAttestations != nil {
+		o.Keylime.KeepStates(q.KeepAttestations)
+	}
 	r.fillLoginKeys(o, entries)
 	if slices.ContainsFunc(entries, func(h *fleet.Host) bool { return h.Uncertified }) {
 		o.EKClasses = bao.LoginRole(o.Role).EKClasses
