@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
@@ -21,11 +22,12 @@ func serveFleet(t *testing.T, s *baostub.Stub) {
 	root := x509util.EncodePEM(s.Server.Certificate())
 	document := must.Get(joindoc.Document{
 		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: "auth/tpm", Role: "omen", ServerCA: root,
-		PKI: joindoc.Mount{Path: "pki_int", Root: root},
+		PKI: joindoc.Mount{Path: "pki_int", Root: root}, KeylimeClients: &joindoc.Mount{Path: "pki_clients", Root: root},
 	}.Encode())(t)
 	s.Set("auth/tpm/fleet", openbao.Lock{Digest: joindoc.Digest(document)})
 	s.Set("auth/tpm/join-document/"+joindoc.Digest(document), openbao.Fields{"document": string(document)})
 	s.Set("pki_int/issuer/default/json", openbao.Fields{"certificate": root})
+	s.Set("pki_clients/issuer/default/json", openbao.Fields{"certificate": root})
 	s.Set("auth/tpm/hosts/detailed", baostub.Listing{"db": openbao.Host{AKName: "00"}, "web": openbao.Host{AKName: "00"}})
 	s.Set("pki_int/roles", baostub.Listing{"db.nginx": nil})
 	s.Set("pki_int/roles/db.nginx", openbao.Fields{"server_flag": true, "allowed_domains": []string{"db.test"}, "not_before_bound": "forbid", "not_after_bound": "forbid"})
@@ -95,6 +97,41 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 				got = p.Err().Error()
 			}
 			baostub.CheckText(t, got, tc.want, tc.unwanted)
+		})
+	}
+}
+
+func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
+	const file = "[host.db]\nverifier = 'db.test'\nregistrar = 'db.test'\ntenant = 'db.test'\n[host.web]\nagent = 'web.test'\nattest = true\n"
+	for name, tc := range map[string]struct {
+		before, after keylimestate.Status
+		wantStale     bool
+	}{
+		"added":     {after: keylimestate.Status{State: keylimestate.Pending}},
+		"attested":  {before: keylimestate.Status{State: keylimestate.Pending}, after: keylimestate.Status{State: keylimestate.Attested}},
+		"failed":    {after: keylimestate.Status{State: keylimestate.Failing}, wantStale: true},
+		"violation": {after: keylimestate.Status{Findings: keylimestate.Findings{Violation: true}}, wantStale: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTestRun(t)
+			serveFleet(t, r.Stub)
+			report := func(status keylimestate.Status) {
+				record := keylimestate.Record{Settings: &keylimestate.Settings{Address: "web.test"}, Status: status}
+				r.Set("auth/tpm/keylime", keylimestate.Fleet{Hosts: []keylimestate.Host{{Name: "web", Record: record}}})
+			}
+			report(tc.before)
+			hosts := []string{"web"}
+			p, _ := Apply(r.Client, Rollout{
+				Fleet: mustParse(t, file), OnlyHosts: hosts, Options: planner.Options{NamedHosts: hosts, NoSSH: true}, OnResult: func(*Result) {},
+			})
+			must.OK(t, p.Err())
+			report(tc.after)
+			err := p.RunSteps(r.Client)
+			if !tc.wantStale {
+				must.OK(t, err)
+			} else if err == nil || !strings.Contains(err.Error(), "changed after the plan") {
+				t.Errorf("got %v, want a stale plan", err)
+			}
 		})
 	}
 }
