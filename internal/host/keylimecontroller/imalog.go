@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"path"
 	"regexp"
 	"strconv"
 	"time"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
@@ -99,6 +101,9 @@ func (h *hostState) pushLogHasPrograms(read func(index string) (*storedAttestati
 	const maxAbandoned = 20 // attestations that the agent may have begun without sending evidence
 	for index := range maxAbandoned {
 		a, err := read(strconv.Itoa(index))
+		if probe.NotFound(err) {
+			return recentLogsHavePrograms(latest, read)
+		}
 		if err != nil {
 			return false, err
 		}
@@ -107,4 +112,26 @@ func (h *hostState) pushLogHasPrograms(read func(index string) (*storedAttestati
 		}
 	}
 	return false, errors.New("the agent's first attestations are all incomplete")
+}
+
+// recentLogsHavePrograms searches backward, for an agent whose indexes do not start at 0. The verifier
+// continues from an attestation that it stored while the agent was being added again. These logs may be
+// partial, so finding no program is an error.
+func recentLogsHavePrograms(latest *storedAttestation, read func(index string) (*storedAttestation, error)) (bool, error) {
+	const maxSearched = 60 // two polls, at Keylime's default interval
+	last, err := strconv.Atoi(path.Base(latest.Links.Self))
+	if err != nil {
+		return false, errors.New("the attestation has no index")
+	}
+	for index := last; index > max(0, last-maxSearched); index-- {
+		a, err := read(strconv.Itoa(index))
+		switch {
+		case probe.NotFound(err): // the verifier deletes most attestations that have passed
+		case err != nil:
+			return false, err
+		case programEntry.MatchString(a.item("ima_log").Data.Entries):
+			return true, nil
+		}
+	}
+	return false, errors.New("the verifier lacks the agent's first attestation")
 }

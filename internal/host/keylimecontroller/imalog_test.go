@@ -3,9 +3,11 @@
 package keylimecontroller
 
 import (
+	"net/http"
 	"slices"
 	"testing"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -93,6 +95,31 @@ func TestPullAgentsLogIsSearchedForPrograms(t *testing.T) {
 	} {
 		if got := runScenario(t, steps).web().Status.IMA; got != want {
 			t.Errorf("%q: got %q, want %q", steps, got, want)
+		}
+	}
+}
+
+func TestPushAgentsIndexesNeedNotStartAtZero(t *testing.T) {
+	for firstIndex, wantFound := range map[string]bool{"470": true, "100": false} {
+		read := func(index string) (*storedAttestation, error) {
+			item := evidenceItem{Type: "ima_log"}
+			item.Capabilities.EntryCount = 2
+			switch index {
+			case "latest", "500":
+			case firstIndex:
+				item.Data.Entries = "10 00 ima-ng sha256:00 /usr/bin/true\n"
+			default:
+				return nil, &probe.StatusError{Status: http.StatusNotFound}
+			}
+			var attestation storedAttestation
+			attestation.Links.Self = "/attestations/500"
+			attestation.Attributes.Evidence = []evidenceItem{item}
+			return &attestation, nil
+		}
+		f := newHostFixture()
+		hasPrograms, err := f.poll().observe(f.host).pushLogHasPrograms(read)
+		if hasPrograms != wantFound || (err == nil) != wantFound {
+			t.Errorf("first index %s: got %t, %v", firstIndex, hasPrograms, err)
 		}
 	}
 }
