@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"path"
 	"regexp"
 	"strconv"
 	"time"
@@ -119,9 +118,9 @@ func (h *hostState) pushLogHasPrograms(read func(index string) (*storedAttestati
 // partial, so finding no program is an error.
 func recentLogsHavePrograms(latest *storedAttestation, read func(index string) (*storedAttestation, error)) (bool, error) {
 	const maxSearched = 60 // two polls, at Keylime's default interval
-	last, err := strconv.Atoi(path.Base(latest.Links.Self))
+	last, err := latest.index()
 	if err != nil {
-		return false, errors.New("the attestation has no index")
+		return false, err
 	}
 	for index := last; index > max(0, last-maxSearched); index-- {
 		a, err := read(strconv.Itoa(index))

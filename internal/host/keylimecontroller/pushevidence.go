@@ -6,6 +6,9 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
+	"path"
+	"strconv"
 
 	"funlab.casa/omen/install/probe"
 )
@@ -43,6 +46,14 @@ func (k *keylimeClient) attestation(ctx context.Context, uuid, index string) (*s
 		return nil, err
 	}
 	return &response.Data, nil
+}
+
+func (a *storedAttestation) index() (int, error) {
+	index, err := strconv.Atoi(path.Base(a.Links.Self))
+	if err != nil {
+		return 0, errors.New("the attestation has no index")
+	}
+	return index, nil
 }
 
 func (a *storedAttestation) isEvaluated() bool {

@@ -5,7 +5,6 @@ package keylimecontroller
 import (
 	"context"
 	"errors"
-	"path"
 	"slices"
 	"strconv"
 	"time"
@@ -32,9 +31,9 @@ func (p *poll) diagnosePushAgent(ctx context.Context, binding keylimestate.Bindi
 	if err != nil {
 		return unexplained, err
 	}
-	end, err := strconv.Atoi(path.Base(latest.Links.Self))
+	end, err := latest.index()
 	if err != nil {
-		return unexplained, errors.New("the attestation has no index")
+		return unexplained, err
 	}
 	if latest.isEvaluated() {
 		end++
