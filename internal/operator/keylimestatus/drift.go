@@ -33,6 +33,9 @@ func (e attestationExplainer) explainAttested(a *Attestation) {
 	case e.Status.IMA == keylimestate.IMAUnreadable:
 		a.Detail = "Omen cannot read the host's IMA log, and so cannot tell whether it measures programs"
 		a.setHint("The journal of omen-agent on the tenant's host has the cause.", runline.Command{})
+		if e.Status.Push && e.Settings != nil {
+			a.Hint += ` If the verifier lacks the agent's first attestation, name the host in "omen apply", which adds the agent again.`
+		}
 	}
 }
 

@@ -186,6 +186,8 @@ func needsReset(stored keylimestate.Record) bool {
 		return true
 	case status.Push && status.IMA == keylimestate.IMANoPrograms:
 		return true
+	case status.Push && status.IMA == keylimestate.IMAUnreadable: // a reset makes the agent send its whole log
+		return true
 	}
 	return stored.ProvenViolation() != nil
 }

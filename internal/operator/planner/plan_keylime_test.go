@@ -61,6 +61,8 @@ func TestPlanKeepsVerifierStateUnlessRepairIsSafe(t *testing.T) {
 	unregistered := withKeylimeRecord(func(r record) { r.Status.Unregistered = true })
 	otherPolicy := withKeylimeRecord(func(r record) { r.Settings.Policy = "other" })
 	noPrograms := withKeylimeRecord(func(r record) { r.Status.IMA = keylimestate.IMANoPrograms })
+	unreadableLog := withKeylimeRecord(func(r record) { r.Status.IMA = keylimestate.IMAUnreadable })
+	pushMode := withKeylimeRecord(func(r record) { r.Status.Push = true })
 	planCases{
 		"attested":                      {want: "renew=[]", unwanted: restarts},
 		"drift":                         {change: drifted, want: "replace_policy=true reset=false"},
@@ -74,7 +76,10 @@ func TestPlanKeepsVerifierStateUnlessRepairIsSafe(t *testing.T) {
 		"manual policy of a named host": {change: withAll(manual, withHostNamed), want: "reset=true"},
 		"new AK of a named host":        {change: withAll(withHostNamed, withKeylimeRecord(func(r record) { r.Status.Cause = keylimestate.CauseNewAK })), want: "reset=true"},
 		"empty IMA log in pull mode":    {change: withAll(withHostNamed, noPrograms), want: "bao", unwanted: writes},
-		"healthy push agent":            {change: withAll(withHostNamed, withKeylimeRecord(func(r record) { r.Status.Push = true })), want: "bao", unwanted: writes},
+		"healthy push agent":            {change: withAll(withHostNamed, pushMode), want: "bao", unwanted: writes},
+		"unreadable log in pull mode":   {change: withAll(withHostNamed, unreadableLog), want: "bao", unwanted: writes},
+		"unreadable log in push mode":   {change: withAll(pushMode, unreadableLog), want: "bao", unwanted: writes},
+		"unreadable log, named host":    {change: withAll(withHostNamed, pushMode, unreadableLog), want: "reset=true"},
 		"registration is lost":          {change: unregistered, want: restarts},
 		"poll is stale":                 {change: withAll(unregistered, func(in *planInput) { in.keylime.Poll.Stale = true }), want: "bao", unwanted: restarts},
 		"unmanaged Keylime agent":       {change: withAll(unregistered, func(in *planInput) { in.file = oneHostFile + pullAgentLine }), want: "bao", unwanted: restarts},
