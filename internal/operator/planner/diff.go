@@ -28,6 +28,9 @@ type Diff struct {
 	// Blocked lists the hosts that are quarantined or disabled.
 	Blocked []string `json:"-"`
 
+	// ClearedViolations lists the hosts whose policy violation the plan clears.
+	ClearedViolations []string `json:"-"`
+
 	// Suspect holds the records that condition.NeedsAssessment selects.
 	Suspect []openbao.Host `json:"-"`
 

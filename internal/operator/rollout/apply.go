@@ -5,6 +5,7 @@ package rollout
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"funlab.casa/omen/internal/operator/admin"
@@ -14,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -110,12 +112,17 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 			step.Script = append(step.Script, termsafe.Line("# once that has worked: "+retirement.Sentence))
 		}
 	}
+	confirmedViolations := diff.ClearedViolations
 	step.Action = func(bao *openbao.Client) error {
 		// Compare again under the lock, because changes made with the bao CLI do not take the lock.
 		observed, diff := r.compare(bao, snapshot.PlanQuery{
 			Hosts: r.OnlyHosts, SkipOtherRoles: r.Immediate, KeepReports: observed.Hosts, KeepAttestations: observed.Keylime,
 		})
 		plan.CheckUnchanged(bao, planned, plan.ShellCommands(diff.Changes()))
+		// A reset has the same command whether or not it clears a violation.
+		if unseen := lists.Subtract(diff.ClearedViolations, confirmedViolations...); len(unseen) > 0 {
+			bao.Failf(`review the violation with "omen status"`, "Keylime has reported a violation on %s after the plan was made, so nothing was done", strings.Join(unseen, ", "))
+		}
 		return (&applier{Rollout: r, observed: observed}).run(bao, diff)
 	}
 	return p

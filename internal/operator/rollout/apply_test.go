@@ -103,6 +103,7 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 
 func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
 	const file = "[host.db]\nverifier = 'db.test'\nregistrar = 'db.test'\ntenant = 'db.test'\n[host.web]\nagent = 'web.test'\nattest = true\n"
+	violation := keylimestate.Status{Findings: keylimestate.Findings{Violation: true}}
 	for name, tc := range map[string]struct {
 		before, after keylimestate.Status
 		wantStale     bool
@@ -110,7 +111,10 @@ func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
 		"added":     {after: keylimestate.Status{State: keylimestate.Pending}},
 		"attested":  {before: keylimestate.Status{State: keylimestate.Pending}, after: keylimestate.Status{State: keylimestate.Attested}},
 		"failed":    {after: keylimestate.Status{State: keylimestate.Failing}, wantStale: true},
-		"violation": {after: keylimestate.Status{Findings: keylimestate.Findings{Violation: true}}, wantStale: true},
+		"violation": {after: violation, wantStale: true},
+
+		"reset clears a known violation":    {before: violation, after: violation},
+		"reset would clear a new violation": {before: keylimestate.Status{State: keylimestate.Pending}, after: violation, wantStale: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestRun(t)
@@ -129,7 +133,7 @@ func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
 			err := p.RunSteps(r.Client)
 			if !tc.wantStale {
 				must.OK(t, err)
-			} else if err == nil || !strings.Contains(err.Error(), "changed after the plan") {
+			} else if err == nil || !strings.Contains(err.Error(), "after the plan was made") {
 				t.Errorf("got %v, want a stale plan", err)
 			}
 		})
