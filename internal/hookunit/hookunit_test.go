@@ -46,3 +46,9 @@ func TestUnknownStateIsNeitherDownNorFine(t *testing.T) {
 		}
 	})
 }
+
+func TestOpenPortSufficesIfStateIsUnknown(t *testing.T) {
+	listener := must.Get(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))(t)
+	defer listener.Close()
+	must.OK(t, Check(t.Context(), "hook", unreachableUnit{}, listener.Addr().String()))
+}

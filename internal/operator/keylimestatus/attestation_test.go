@@ -49,3 +49,17 @@ func TestOnlyNewHostWithoutVerdictIsWaiting(t *testing.T) {
 		}
 	}
 }
+
+func TestKeepStatesKeepsBindingButNotSettings(t *testing.T) {
+	read := func(revision int64) *Attestations {
+		record := keylimestate.Record{Settings: &keylimestate.Settings{Revision: revision}, Binding: &keylimestate.Binding{Revision: revision}}
+		return NewAttestations(&keylimestate.Fleet{Hosts: []keylimestate.Host{{Name: "web", Record: record}}})
+	}
+	current := read(2)
+	current.KeepStates(read(1))
+	for _, record := range []keylimestate.Record{current.Record("web"), current.Hosts[0].Record} {
+		if record.Binding.Revision != 1 || record.Settings.Revision != 2 {
+			t.Errorf("got the binding %+v and the settings %+v", record.Binding, record.Settings)
+		}
+	}
+}
