@@ -57,6 +57,7 @@ func measureCheckIns(ctx context.Context, b *bench) (metrics map[string]float64,
 			return nil, err
 		}
 		metrics["check_in_over_released"+suffix] = load.MedianRatio(costs[released], costs[current])
+		b.notef("check_in_over_released%s: %s", suffix, load.DescribeRatio(costs[released], costs[current]))
 		metrics["check_in_ms"+suffix] = 1000 * load.Median(costs[current])
 	}
 	return metrics, nil
@@ -64,7 +65,7 @@ func measureCheckIns(ctx context.Context, b *bench) (metrics map[string]float64,
 
 // alternate measures the workers in turn. It discards the first round, which fills the caches.
 func alternate(withSecrets bool, workers ...*worker) (map[*worker][]float64, error) {
-	const rounds = 22
+	const rounds = 62
 	costs := map[*worker][]float64{}
 	for round := range rounds {
 		for _, w := range workers {

@@ -185,6 +185,7 @@ func (b *bench) loginOptions() logins.Options {
 	return logins.Options{
 		Plugins: logins.Plugins{TPM: b.tpmPluginPath(), TPMVersion: b.version, Null: b.nullPluginPath()}, DataDir: b.dataDir,
 		Rounds: b.fullOrShort(11, 5), Slice: time.Duration(b.fullOrShort(1000, 300)) * time.Millisecond, Logf: b.notef,
+		NullRounds: b.fullOrShort(241, 61),
 	}
 }
 

@@ -5,6 +5,7 @@ package load
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -78,12 +79,24 @@ func (p Plan) Compare(ctx context.Context, methods []Method) (map[string][]float
 }
 
 // MedianRatio returns the median of a[i]/b[i].
-func MedianRatio(a, b []float64) float64 {
+func MedianRatio(a, b []float64) float64 { return Median(sortedRatios(a, b)) }
+
+// DescribeRatio formats [MedianRatio] with its 95 % confidence interval, which tells noise from a missed
+// target. The number of ratios below the true median is binomial, so its standard deviation is √n/2.
+func DescribeRatio(a, b []float64) string {
+	ratios := sortedRatios(a, b)
+	n := len(ratios)
+	low := max(0, int((float64(n)-1.96*math.Sqrt(float64(n))-1)/2))
+	return fmt.Sprintf("%.3f, 95 %% interval %.3f to %.3f, of %d pairs", Median(ratios), ratios[low], ratios[n-1-low], n)
+}
+
+func sortedRatios(a, b []float64) []float64 {
 	ratios := make([]float64, len(a))
 	for i := range a {
 		ratios[i] = a[i] / b[i]
 	}
-	return Median(ratios)
+	slices.Sort(ratios)
+	return ratios
 }
 
 // Median returns the median of values. For an even count, it returns the upper middle value.

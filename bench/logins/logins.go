@@ -17,6 +17,9 @@ type Options struct {
 	DataDir string // parent of the servers' data directories; "" for the default temporary directory
 	Rounds  int
 	Slice   time.Duration
+	// NullRounds replaces Rounds in the comparison with the null plugin. It needs many rounds, because a
+	// few rounds vary by more than the distance to its target.
+	NullRounds int
 	// Logf receives details that are not part of the metrics, such as absolute rates.
 	Logf func(format string, args ...any)
 }
@@ -24,12 +27,8 @@ type Options struct {
 // Concurrency is the number of clients for the metrics whose names end in c16.
 const Concurrency = 16
 
-// The comparison with the null plugin needs many rounds even in a short run, because a few rounds
-// vary by more than the distance to its target.
-const (
-	nullRounds = 61
-	nullSlice  = 300 * time.Millisecond
-)
+// nullSlice replaces [Options.Slice] in the comparison with the null plugin.
+const nullSlice = 300 * time.Millisecond
 
 // MeasureSingleNode compares the tpm method with the null plugin on a single node.
 func MeasureSingleNode(ctx context.Context, o Options) (metrics map[string]float64, err error) {
@@ -55,7 +54,7 @@ func measure(ctx context.Context, o Options, nodes int, label string, extended b
 	}
 	metrics = map[string]float64{}
 	nullOptions := o
-	nullOptions.Rounds = nullRounds
+	nullOptions.Rounds = o.NullRounds
 	nullOptions.Slice = nullSlice
 	for _, clients := range []int{1, Concurrency} {
 		if err := nullOptions.compare(ctx, label, clients, methods, metrics); err != nil {
@@ -120,6 +119,7 @@ func (o Options) compare(ctx context.Context, label string, clients int, methods
 		o.Logf("%s c%d: %s %.0f logins/s", label, clients, m.Name, load.Median(rates[m.Name]))
 		if m.Name != methods[0].Name {
 			metrics[fmt.Sprintf("login_over_%s_%s_c%d", m.Name, label, clients)] = load.MedianRatio(tpmRates, rates[m.Name])
+			o.Logf("%s c%d: over %s: %s", label, clients, m.Name, load.DescribeRatio(tpmRates, rates[m.Name]))
 		}
 	}
 	return nil
