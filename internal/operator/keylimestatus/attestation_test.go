@@ -3,6 +3,7 @@
 package keylimestatus
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -60,6 +61,28 @@ func TestKeepStatesKeepsBindingButNotSettings(t *testing.T) {
 	for _, record := range []keylimestate.Record{current.Record("web"), current.Hosts[0].Record} {
 		if record.Binding.Revision != 1 || record.Settings.Revision != 2 {
 			t.Errorf("got the binding %+v and the settings %+v", record.Binding, record.Settings)
+		}
+	}
+}
+
+func TestUnreadableLogHintSuggestsResetOnlyForManagedPushAgent(t *testing.T) {
+	for name, tc := range map[string]struct {
+		settings        *keylimestate.Settings
+		push, wantReset bool
+	}{
+		"managed push agent":   {settings: new(keylimestate.Settings), push: true, wantReset: true},
+		"managed pull agent":   {settings: new(keylimestate.Settings)},
+		"unmanaged push agent": {push: true},
+	} {
+		var e attestationExplainer
+		e.Settings = tc.settings
+		e.Binding = new(keylimestate.Binding)
+		e.Status.Push = tc.push
+		e.Status.IMA = keylimestate.IMAUnreadable
+		var a Attestation
+		e.explainAttested(&a)
+		if strings.Contains(a.Hint, "omen apply") != tc.wantReset || a.Command != "" {
+			t.Errorf("%s: got the hint %q and the command %q", name, a.Hint, a.Command)
 		}
 	}
 }
