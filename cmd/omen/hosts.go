@@ -37,8 +37,8 @@ type hostsCommand struct {
 // Help returns the long description for "omen hosts --help".
 func (*hostsCommand) Help() string {
 	return `In a terminal, the table has the main columns, followed by what "omen status" finds about these hosts.
-Piped output has all columns. The findings about hosts with an alarm, a refused login or a missed check-in
-then go to standard error.`
+Piped output has all columns. The findings about hosts with an alarm, a refused login, a missed check-in or a
+present or coming restriction then go to standard error.`
 }
 
 // maxHostsForExpiryLookup is the number of hosts above which "omen hosts" skips looking up
@@ -98,7 +98,10 @@ func (c *hostsCommand) Run(s *session, bao *openbao.Client) error {
 // whose records suggest a finding.
 func (s *session) findingsForList(bao *openbao.Client, hosts []*snapshot.Host, isSummary, hasCertificates bool) []*health.Finding {
 	if !isSummary || !hasCertificates {
-		hosts = lists.Filter(hosts, func(h *snapshot.Host) bool { return condition.NeedsAssessment(h.Host, time.Now()) })
+		hosts = lists.Filter(hosts, func(h *snapshot.Host) bool {
+			facesRestriction := h.Keylime != nil && h.Keylime.Restriction != ""
+			return facesRestriction || condition.NeedsAssessment(h.Host, time.Now())
+		})
 	}
 	if len(hosts) == 0 || s.cli.Output == "json" || bao.Err() != nil {
 		return nil

@@ -69,6 +69,43 @@ func TestUnattestedHostKeepsOnlyKeylimeCertificate(t *testing.T) {
 	web.Renew("pki_int", "web.nginx", "www.example.test")
 }
 
+// The host's SSH port closes each connection, so the apply fails before the Keylime settings.
+func TestFailedAttemptToAttestIsShownAndCanBeUndone(t *testing.T) {
+	f := newKeylimeFleet(t)
+	web := f.NewHost("web")
+	servers, _, _ := strings.Cut(f.hosts, "agent = ") // a fleet cannot have both pull and push agents
+	working := fmt.Sprintf("%s[host.web]\ntpm = %q\nssh = %q\nnginx = \"www.example.test\"\n", servers, web.ID, "root@"+startClosingListener(t))
+	edit := func(lines string) { f.file = writeFleetFile(t, working+lines) }
+	poll := func() { f.send(keylimestate.Report{}, keylimestate.CurrentFormat) }
+	const attempt = "push_agent = true\nattest = \"base\"\nrequire_attestation = "
+	edit("")
+	f.omen("apply -y --no-ssh").expect(0)
+	serial := web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
+	reportServed(f.Fleet, "web", f.StoreJoinDocument(), "nginx", serial)
+	runOmenLine(t, "hosts --problems web").expect(0)
+
+	edit(attempt + "true\n")
+	f.omen("apply -y web").expect(1, "attestation is required")
+	poll()
+	for command, code := range map[string]int{"status": 10, "hosts --problems web": 10, "hosts": 0, "host web": 0, "plan --no-ssh -f " + f.file: 10} {
+		runOmenLine(t, command).expect(code, "will be restricted in 2h")
+	}
+
+	edit(attempt + "\"1s\"\n")
+	f.omen("apply -y web").expect(1)
+	wait.For(t, time.Minute, "the restriction", func() bool {
+		poll()
+		return !f.CanWrite(web.Login(), "pki_int/sign/web.nginx")
+	})
+	runOmenLine(t, "hosts --problems web").expect(10, "Restricted: .* has not added the host to Keylime")
+
+	edit("")
+	f.omen("apply -y --no-ssh").expect(0, "stop requiring attestation", "lift the restriction")
+	poll()
+	web.Renew(fleettest.PKIPath, "web.nginx", "www.example.test")
+	runOmenLine(t, "hosts --problems web").expect(0)
+}
+
 func TestAuditFindsWhatRestrictedHostWouldKeep(t *testing.T) {
 	f := newKeylimeFleet(t)
 	web := f.NewHost("web")

@@ -167,10 +167,12 @@ func (index *Attestations) Outage() *Attestation {
 
 // ForHost returns the attestation state of one host, with a hint if there is a problem. hasAgent
 // specifies whether the host is configured to run a Keylime agent. ForHost returns nil for a host
-// that does not use Keylime.
+// that neither uses Keylime nor has to.
 func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 	record := index.Record(host)
-	if !hasAgent && record.Settings == nil && record.Status.UUID == "" {
+	usesKeylime := hasAgent || record.Settings != nil || record.Status.UUID != ""
+	isRequired := index.Requirement(host) != nil
+	if !usesKeylime && !isRequired {
 		return nil
 	}
 	if outage := index.Outage(); outage != nil {
@@ -178,7 +180,7 @@ func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 		index.explainRestriction(outage, host)
 		return outage
 	}
-	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active}
+	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active, isRequired: isRequired}
 	a := &Attestation{State: e.state(), UUID: record.Status.UUID, Checks: record.Status.Checks, Policy: record.Status.Policy}
 	if record.Status.IMA == keylimestate.IMANoPrograms {
 		a.Checks = keylimestate.ChecksIdentity
@@ -224,8 +226,9 @@ func (index *Attestations) explainRestriction(a *Attestation, host string) {
 // attestationExplainer derives a problem description and a hint from a host's Keylime record.
 type attestationExplainer struct {
 	keylimestate.Record
-	host   string
-	active bool
+	host       string
+	active     bool
+	isRequired bool // OpenBao enforces require_attestation
 }
 
 func (e attestationExplainer) state() keylimestate.State {
@@ -262,8 +265,7 @@ func (e attestationExplainer) explainState(a *Attestation) {
 		a.Detail = "the Keylime push agent has stopped sending evidence"
 		a.setHintOnHost(agentDownHint+" Attestation resumes by itself.", runline.AgentDoctor())
 	case keylimestate.Missing:
-		a.Detail = "no Keylime agent with this host's TPM has registered"
-		a.setHintOnHost("Check that the Keylime agent is running, has a unique UUID, and can reach the registrar.", runline.AgentDoctor())
+		e.explainMissing(a)
 	case keylimestate.NotAdded:
 		a.Detail = "the Keylime agent has registered, but has not been added to the verifier"
 		if e.Settings == nil {
@@ -283,6 +285,16 @@ func (e attestationExplainer) explainState(a *Attestation) {
 	case keylimestate.Unknown:
 		a.Detail = cmp.Or(e.Status.Reason, "the verifier attests the host's UUID")
 	}
+}
+
+func (e attestationExplainer) explainMissing(a *Attestation) {
+	if e.isRequired && e.Settings == nil {
+		a.Detail = "OpenBao requires attestation, but Omen has not added the host to Keylime"
+		a.setHint("Applying the fleet file adds the host to Keylime if it has attest, and otherwise ends the requirement.", runline.Apply())
+		return
+	}
+	a.Detail = "no Keylime agent with this host's TPM has registered"
+	a.setHintOnHost("Check that the Keylime agent is running, has a unique UUID, and can reach the registrar.", runline.AgentDoctor())
 }
 
 // StillUsesManualPolicy reports whether an agent still uses a manually assigned runtime policy,

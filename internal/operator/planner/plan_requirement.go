@@ -37,11 +37,25 @@ func (p *hostPlanner) planRequirement() {
 	case RequiresAttestation(h):
 		p.checkRequirement(h, p.record.LastReport())
 		p.planNewRequirement(stored)
+		p.warnAboutRunningLimit()
 	case stored == nil:
 	case p.endsRequirement():
 		p.planEndOfRequirement(stored)
 	default:
 		p.warnf(`%s still requires attestation. To stop that, set require_attestation = false or run "omen apply --prune"`, h.Name)
+		p.warnAboutRunningLimit()
+	}
+}
+
+// warnAboutRunningLimit says when OpenBao will restrict the host. A restriction in effect is a drift.
+func (p *hostPlanner) warnAboutRunningLimit() {
+	a := p.observed.Keylime.ForHost(p.name, false)
+	p.observed.Keylime.MarkIfWaiting(a, p.observed.Time.Sub(p.record.Enrolled))
+	if a == nil || a.Restriction == "" {
+		return
+	}
+	if !a.Restricted && !a.Waiting && !p.record.IsBlocked() {
+		p.warnf("%s: %s", p.host.Name, a.Restriction)
 	}
 }
 
@@ -67,6 +81,8 @@ func (p *hostPlanner) endsRequirement() bool {
 	case h.ExemptionFromRequirement() != "":
 		return true
 	case p.isNew: // a new host inherits nothing
+		return true
+	case p.observed.Keylime.Record(p.name).Settings == nil: // a failed attempt to add attest has left the requirement
 		return true
 	}
 	return p.options.Prune

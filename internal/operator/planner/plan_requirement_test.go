@@ -33,6 +33,7 @@ func TestPlanOfRequirement(t *testing.T) {
 	extraCertificate := func(in *planInput) {
 		in.record.Report.Certificates = append(in.record.Report.Certificates, report.Certificate{Name: "by-hand"})
 	}
+	withoutSettings := withKeylimeRecord(func(r *keylimestate.Record) { *r = keylimestate.Record{} })
 	planCases{
 		"new":            {lines: requiring, want: requirementPath + " limit=7200"},
 		"new policy":     {lines: requiring, want: policy},
@@ -42,6 +43,8 @@ func TestPlanOfRequirement(t *testing.T) {
 		"off by default": {lines: attestedLines + serverHostLines, want: "bao", unwanted: requirementPath},
 		"false":          {lines: attestedLines + "require_attestation = false\n" + serverHostLines, change: withRequirement, want: lifts},
 		"line deleted":   {lines: attestedLines + serverHostLines, change: withRequirement, want: "bao", unwanted: requirementPath},
+		"never added":    {lines: serverHostLines, change: withAll(withRequirement, withoutSettings), want: lifts},
+		"not added yet":  {lines: requiring, change: withAll(withRequirement, withoutSettings), want: "bao", unwanted: lifts},
 		"pruned":         {lines: attestedLines + serverHostLines, change: withAll(withRequirement, withPrune), want: lifts},
 		"tenant":         {lines: requiringLines + "tenant = [\"a.test\"]\n" + serverHostLines, want: "bao", unwanted: requirementPath},
 		"now a server":   {lines: requiringLines + "verifier = [\"v.test\"]\nregistrar = [\"v.test\"]\n[host.b]\ntenant = [\"b.test\"]\n", change: withRequirement, want: lifts},
