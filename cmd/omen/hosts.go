@@ -31,7 +31,7 @@ type hostsCommand struct {
 	EndsWithin durationFlag `name:"expires-within" aliases:"ends-within" placeholder:"DURATION" help:"List only hosts with a certificate that is missing or expires within this time, such as 12h."`
 	Ends       bool         `name:"expires" aliases:"ends" help:"Look up certificate expiry even if there are more than 1,000 hosts."`
 	Wide       bool         `help:"In a terminal, show all columns, as in piped output."`
-	Problems   bool         `help:"Print only each host's problems and warnings, as \"omen status\" finds them. Exit with code 10 if there are any."`
+	Problems   bool         `help:"Print only each host's problems and warnings, as \"omen status\" finds them without a fleet file. Exit with code 10 if there are any."`
 }
 
 // Help returns the long description for "omen hosts --help".
@@ -140,12 +140,12 @@ func (c *hostsCommand) checkPKI(s *session, bao *openbao.Client, hosts []*snapsh
 	return nil
 }
 
-// showProblems prints the hosts that need the operator's attention.
+// showProblems prints the hosts that need the operator's attention. It ignores the fleet file, because
+// scripts run it before they apply an edit.
 func showProblems(s *session, bao *openbao.Client, hosts []*snapshot.Host) error {
 	var messages map[string][]string
 	if len(hosts) > 0 {
-		file := s.readFleetIfUsable()
-		messages = health.Assess(snapshot.ForHosts(bao, hosts, file), file).ByHost()
+		messages = health.Assess(snapshot.ForHosts(bao, hosts, nil), nil).ByHost()
 	}
 	hosts = slices.DeleteFunc(hosts, func(h *snapshot.Host) bool {
 		h.Problems = messages[h.Name]

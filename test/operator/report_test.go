@@ -4,6 +4,7 @@ package operator
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -39,6 +40,9 @@ func TestCommandsShowHostReports(t *testing.T) {
 	runOmen(t, "", "apply", "-f", file, "--wait", "10m", "--without", "old").expect(0)
 
 	file = writeFleet(`"web.test", "www.test"`)
+	t.Chdir(filepath.Dir(file))
+	runOmen(t, "", "status").expect(10, "does not allow www.test")
+	runOmen(t, "", "hosts", "--problems").expect(0, "^$") // an edit that is not applied yet is no problem of the host
 	runOmen(t, "", "apply", "-y", "-f", file).expect(0, "! web  www.test is missing from the certificate for nginx")
 	runOmen(t, "", "plan", "-f", file).expect(10, "! web  www.test is missing")
 	second := first
