@@ -3,8 +3,6 @@
 package install
 
 import (
-	"path"
-
 	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/safefs"
@@ -84,7 +82,7 @@ func cleanUpLeftoverDir(hs *hostState, name string) error {
 		}
 		return hs.parent.Sync()
 	}
-	dir, err := livedir.Open(hs.config.Root, path.Join(set.parent(), name))
+	dir, err := livedir.OpenIn(hs.parent, name)
 	if err != nil {
 		return err
 	}

@@ -197,11 +197,7 @@ func (u *Uninstalled) moveRemainingFiles(hs *hostState) error {
 
 // moveBack moves an entry to Keylime's restored directory, or deletes the entry if its copy is there.
 func moveBack(hs *hostState, dir *livedir.Dir, name string) error {
-	// A symlink of the site could lead to dir itself, where every file would seem to have a copy.
-	if state, err := hs.location().State(); err != nil || state != dirlink.Directory {
-		return fmt.Errorf("%s is not a directory", hs.config.Set.Folder)
-	}
-	restored, err := livedir.Open(hs.config.Root, hs.config.Set.Folder)
+	restored, err := openRestoredDir(hs)
 	if err != nil {
 		return err
 	}
@@ -218,6 +214,20 @@ func moveBack(hs *hostState, dir *livedir.Dir, name string) error {
 	return dir.Remove([]string{name})
 }
 
+// openRestoredDir opens the directory at the certificate set's path. For Keylime it follows no symlink, because
+// the user keylime may replace that path at any moment. A symlink of the site could also lead to the live
+// directory, where every file would seem to have a copy.
+func openRestoredDir(hs *hostState) (*livedir.Dir, error) {
+	set := hs.config.Set
+	if !set.usesSymlink() {
+		return livedir.Open(hs.config.Root, set.Folder)
+	}
+	if hs.parent == nil {
+		return nil, fmt.Errorf("%s: %w", set.parent(), fs.ErrNotExist)
+	}
+	return livedir.OpenIn(hs.parent, set.base())
+}
+
 // keepUnrestoredOriginals copies the original files that are not at the certificate set's path, before
 // their generation is deleted. It skips those that the site itself has changed or deleted.
 func keepUnrestoredOriginals(hs *hostState) error {
@@ -230,20 +240,30 @@ func keepUnrestoredOriginals(hs *hostState) error {
 		return err
 	}
 	untouched := lists.Subtract(original.neighbours, snapshot{}.obsoleteNames(managed...)...)
-	isIn := func(dirPath string, file safefs.File) bool {
-		dir, err := livedir.Open(hs.config.Root, dirPath)
-		if err != nil {
-			return false
-		}
-		defer dir.Close()
-		return hasContent(dir, file)
-	}
 	return keepOriginals(hs, lists.Filter(original.files, func(file safefs.File) bool {
-		if len(file.Content) == 0 || isIn(hs.config.Set.Folder, file) {
+		if len(file.Content) == 0 || isRestored(hs, file) {
 			return false
 		}
-		return !slices.Contains(untouched, file.Name) || isIn(hs.config.Set.liveDir(), file)
+		return !slices.Contains(untouched, file.Name) || isInLiveDir(hs, file)
 	})...)
+}
+
+func isRestored(hs *hostState, file safefs.File) bool {
+	dir, err := openRestoredDir(hs)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	return hasContent(dir, file)
+}
+
+func isInLiveDir(hs *hostState, file safefs.File) bool {
+	dir, err := livedir.Open(hs.config.Root, hs.config.Set.liveDir())
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	return hasContent(dir, file)
 }
 
 // alreadyRestored reports whether an interrupted uninstallation has already restored the original

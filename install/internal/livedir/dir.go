@@ -79,6 +79,15 @@ func Open(root, name string) (*Dir, error) {
 	return &Dir{dir: dir}, nil
 }
 
+// OpenIn is like [Open] for an entry of parent, which another user may own. It follows no symlink.
+func OpenIn(parent *safefs.Dir, name string) (*Dir, error) {
+	dir, err := parent.OpenSubdir(name)
+	if err != nil {
+		return nil, err
+	}
+	return &Dir{dir: dir}, nil
+}
+
 // dirMode is the mode of new directories. All users may traverse and list them.
 const dirMode = 0o755
 
