@@ -157,3 +157,29 @@ func TestWarningWhenEnablingMTLS(t *testing.T) {
 		}
 	}
 }
+
+// A failed first join uninstalls. The UUID file then keeps agent.conf.d, but the record that Omen made it is gone.
+func TestDropInDirReturnsToRootAfterSecondJoin(t *testing.T) {
+	const dir = "etc/keylime/agent.conf.d"
+	for name, tc := range map[string]struct {
+		mode               os.FileMode
+		parentUID, wantUID int
+	}{
+		"left by an earlier release": {mode: 0o500},
+		"the site's mode":            {mode: 0o700, wantUID: serviceUID},
+		"owned through tmpfiles.d":   {mode: 0o500, parentUID: serviceUID, wantUID: serviceUID},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newAttestedHost(t, "")
+			must.OK(t, h.renew(h.agentItem("0.2.9")))
+			h.mustUninstall(h.agentItem("0.2.9"))
+			h.chown(dir, serviceUID)
+			h.chown("etc/keylime", tc.parentUID)
+			must.OK(t, os.Chmod(h.path(dir), tc.mode))
+			must.OK(t, h.renew(h.agentItem("0.2.9")))
+			if _, uid := h.modeAndOwner(dir); uid != tc.wantUID {
+				t.Errorf("agent.conf.d belongs to the user %d", uid)
+			}
+		})
+	}
+}

@@ -108,7 +108,11 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Change, e
 		return Change{}, err
 	}
 	next, _ := current.revertMainFile() //nolint:errcheck // the drop-in overrides the edits; PrepareRemoval reports the error
-	if current.dropInDir == nil || current.record.Folder && !current.dropInDir.belongsToRoot() {
+	parent, err := config.StatSelf()
+	if err != nil {
+		return Change{}, err
+	}
+	if current.dropInDir == nil || current.hasOmensDir(parent) && !current.dropInDir.belongsToRoot() {
 		next.dropInDir = d.newDir()
 		next.record.Folder = true
 	}
@@ -125,6 +129,16 @@ func (d DropIn) Prepare(root string, config *safefs.Dir, _ time.Time) (Change, e
 		change.Changed = false // a new owner needs no restart
 	}
 	return change, err
+}
+
+// hasOmensDir reports whether omen-agent has created the existing conf.d. An uninstallation deletes the record
+// of that, but leaves the directory for the UUID file. Earlier releases gave the directory the mode 0500, which
+// proves nothing if Keylime's tmpfiles.d rules have handed the whole parent to the user keylime.
+func (s componentState) hasOmensDir(parent safefs.Info) bool {
+	if s.record.Folder {
+		return true
+	}
+	return s.uuidFile != nil && s.dropInDir.Mode == 0o500 && parent.UID == os.Geteuid()
 }
 
 // newFile returns a file that the component can read, but not change. Keylime's agent and tenant obey
