@@ -53,6 +53,10 @@ func TestPlanOfLoginKey(t *testing.T) {
 func TestGainsWaitForLoginKey(t *testing.T) {
 	const noKey, secret = keyOn + "ssh = false\n", "secrets = [\"db\"]\n"
 	newTPM := "tpm = \"" + strings.Repeat("c", 64) + "\"\n"
+	const tenant, pollRule = "tenant = \"t.example.test\"\n", `"auth/tpm/keylime"`
+	withPollRule := func(in *planInput) {
+		in.Policies["a"] = "path " + pollRule + " { capabilities = [\"read\"] }\n" + in.Policies["a"]
+	}
 	withQuarantine := func(in *planInput) { in.record.State = "quarantined" }
 	withFalseRoots := func(in *planInput) {
 		in.PKI.Root = string(testca.New(t, "root").RootPEM)
@@ -65,6 +69,9 @@ func TestGainsWaitForLoginKey(t *testing.T) {
 		"secret, quarantined": {lines: keyOn + secret, change: withQuarantine, want: noEffect},
 		"certificate":         {lines: noKey + "redis = \"r.example.test\"\n", want: "not in effect", unwanted: "a.redis"},
 		"Keylime agent":       {lines: noKey + "agent = \"k.example.test\"\n", want: "sign/a.agent"},
+		"controller":          {lines: noKey + tenant, want: "not in effect", unwanted: pollRule},
+		"controller with key": {lines: noKey + tenant, change: withLoginKey, want: pollRule},
+		"present controller":  {lines: noKey + tenant, change: withPollRule, want: pollRule},
 		"lost policy":         {lines: noKey, change: func(in *planInput) { clear(in.Policies) }, want: "not in effect", unwanted: "/sign/"},
 		"new TPM":             {lines: noKey + newTPM, want: "roles=\nbao write auth/tpm/host/a/replace", unwanted: "roles=omen"},
 		"new TPM over SSH":    {lines: keyOn + newTPM, want: "roles=omen"},

@@ -134,6 +134,9 @@ func (p *hostPlanner) renderPolicy(roles *rolePlan, grants grantPlan) (policy re
 		policy.withoutReports = p.withoutEarlierMounts(policy.withoutReports)
 	}
 	reporting := p.controllerRule(p.host)
+	if p.postponesGains() && !p.mayPoll(p.host) { // the controller decides which hosts count as attested
+		reporting = ""
+	}
 	if access != "" || p.reportsWithoutAccess() {
 		reporting = formatRule(report.Path(p.observed.AuthPath, p.host.Name), "update") + reporting
 	}
