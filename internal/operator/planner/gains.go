@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -68,4 +69,14 @@ func (p *hostPlanner) postponeGainedGrants(grants grantPlan) grantPlan {
 
 func (p *hostPlanner) warnAboutPostponedGain(permission string) {
 	p.warnf("%s may not %s until its login key is recorded", p.host.Name, permission)
+}
+
+// warnAboutEarlierTokens covers a secret that comes with the login key. A token names its policy, so a token
+// from a login without the key also gets what that policy gains.
+func (p *hostPlanner) warnAboutEarlierTokens(grants grantPlan) {
+	gainsKey := p.host.LoginKey == fleet.On && p.observed.LoginKeyOf(p.host) == ""
+	gainsSecret := slices.ContainsFunc(grants.gained(), func(e program.Extra) bool { return e.Kind == program.SecretPrefix })
+	if gainsKey && gainsSecret && p.record.HasLoggedIn() {
+		p.warnf("a token that %s got without its login key can read its new secret until that token expires. To prevent that, apply login_key first", p.host.Name)
+	}
 }

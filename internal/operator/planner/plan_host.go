@@ -53,6 +53,7 @@ func (c *comparison) planHost(h *fleet.Host) *HostDiff {
 	v := p.decideVisit(roles, boot, p.collectDrift(roles, grants))
 	p.planVisit(v, roles)
 	p.planLoginKey(v)
+	p.warnAboutEarlierTokens(grants)
 	p.planPolicy(v, roles, grants)
 	p.planRename()
 	p.planHostRecord()

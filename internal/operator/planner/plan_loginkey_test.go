@@ -79,6 +79,32 @@ func TestGainsWaitForLoginKey(t *testing.T) {
 	}.run(t)
 }
 
+func TestPlanWarnsAboutSecretThatComesWithLoginKey(t *testing.T) {
+	const secret = "secrets = [\"db\"]\n"
+	withStoredKey := func(in *planInput) {
+		record := in.Hosts["a"]
+		record.LoginKey = &loginkey.Status{Public: recordedKey}
+		in.Hosts["a"] = record
+	}
+	asNewHost := func(in *planInput) { delete(in.Hosts, "a") }
+	unchanged := func(*planInput) {}
+	for name, tc := range map[string]struct {
+		lines  string
+		change func(*planInput)
+		want   bool
+	}{
+		"both":        {keyOn + secret, unchanged, true},
+		"only key":    {keyOn, unchanged, false},
+		"only secret": {secret, unchanged, false},
+		"stored key":  {keyOn + secret, withStoredKey, false},
+		"new host":    {keyOn + secret, asNewHost, false},
+	} {
+		if _, warnings := planForA(t, tc.lines, tc.change); strings.Contains(warnings, "apply login_key first") != tc.want {
+			t.Errorf("%s: got the warnings %q", name, warnings)
+		}
+	}
+}
+
 func TestPackageCannotLockHostOut(t *testing.T) {
 	planCases{
 		"named":        {lines: keyOn, change: withHostNamed, want: "would lock a out"},
