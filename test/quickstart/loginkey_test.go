@@ -45,6 +45,7 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 		t.Errorf("nginx changed from\n%s\nto\n%s", before, after)
 	}
 	wantProtected()
+	f.checkNoteAboutSiteKeylimeAgent()
 	f.bao.runAndMatch("10", "omen status", "needs no repair")
 	f.bao.runAndMatch("2", "omen apply web3 --yes --package "+releases.Preview3+"/omen-agent_*.deb", "would lock web3 out")
 	f.bao.mustRun("omen apply web3 --yes --package omen-agent_*.deb")
@@ -77,4 +78,15 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 	f.web.mustRun(`sed -i -n '/^\[tpm\]/p; /^device/p; /^event_log/p' /etc/omen-agent/agent.toml`)
 	follow("Repair a lost login key")
 	wantProtected()
+}
+
+// checkNoteAboutSiteKeylimeAgent adds a Keylime agent's unit that is not in fleet.toml, and removes it again.
+func (f releasedFleet) checkNoteAboutSiteKeylimeAgent() {
+	const unit = "/etc/systemd/system/keylime_agent.service"
+	const report = "systemctl daemon-reload && omen-agent report"
+	f.web.WriteFile(unit, "[Service]\nExecStart=/usr/bin/keylime_agent\n")
+	f.web.mustRun(report + " && test ! -e " + unit + ".d")
+	f.bao.runAndMatch("10", "omen status", "note: web3: .*does not confine the Keylime agent")
+	f.web.mustRun("rm " + unit + " && " + report)
+	f.bao.runAndMatch("1", "omen status | grep confine")
 }

@@ -4,10 +4,12 @@ package agent
 
 import (
 	"context"
+	"path/filepath"
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/keylimepins"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/loginkey"
 )
 
@@ -43,16 +45,36 @@ func (a *Agent) updatePins(ctx context.Context, loginKeyState string) {
 
 // Confinement is the result of checking the Keylime agent's pinned settings.
 type Confinement struct {
-	Err        error    // why it does not
+	Err        error    // why the login key does not confine the Keylime agent
 	Overridden []string // descriptions of the settings that a pin overrides
 }
 
 // Confinement returns nil unless this host has a login key and a Keylime agent.
 func (a *Agent) Confinement(ctx context.Context, s *State) *Confinement {
+	if s.saved.LoginKey != loginkey.Required {
+		return nil
+	}
 	spec, found := a.agentToConfine(s.saved.LoginKey)
 	if !found {
-		return nil
+		return a.confinementOfSiteAgent(ctx)
 	}
 	overridden, err := keylimepins.Check(ctx, spec)
 	return &Confinement{Err: err, Overridden: overridden}
+}
+
+// confinementOfSiteAgent checks a Keylime agent that is not in agent.toml. omen-agent pins nothing there, because
+// the site has not handed the unit over.
+func (a *Agent) confinementOfSiteAgent(ctx context.Context) (result *Confinement) {
+	units, err := keylimepins.InstalledUnits(ctx)
+	if err != nil && statedir.MayExist(filepath.Join(a.root(), keylime.ConfigDir)) {
+		return &Confinement{Err: err}
+	}
+	for _, unit := range units {
+		overridden, err := keylimepins.Check(ctx, service.Spec{Root: a.root(), Unit: unit})
+		result = &Confinement{Err: err, Overridden: overridden}
+		if err != nil {
+			break
+		}
+	}
+	return result
 }

@@ -18,9 +18,7 @@ import (
 // Ensure pins the settings of both Keylime agents' usual units, and of the configured unit, which may be "".
 // It never changes pins that it has written, and restarts nothing. [Check] explains a unit that it skips.
 func Ensure(ctx context.Context, root, configuredUnit string) error {
-	pull, _ := keylime.Find(keylime.Agent)
-	push, _ := keylime.Find(keylime.PushAgent)
-	names := slices.Concat(pull.Units, push.Units)
+	names := usualUnits()
 	if configuredUnit != "" {
 		names = append(names, configuredUnit)
 	}
@@ -29,6 +27,23 @@ func Ensure(ctx context.Context, root, configuredUnit string) error {
 		errs = append(errs, ensureUnit(ctx, root, name))
 	}
 	return errors.Join(errs...)
+}
+
+func usualUnits() []string {
+	pull, _ := keylime.Find(keylime.Agent)
+	push, _ := keylime.Find(keylime.PushAgent)
+	return slices.Concat(pull.Units, push.Units)
+}
+
+// InstalledUnits returns those of both Keylime agents' usual units that systemd has loaded.
+func InstalledUnits(ctx context.Context) (names []string, err error) {
+	states, err := service.States(ctx, usualUnits())
+	for _, s := range states {
+		if s.Load == "loaded" {
+			names = append(names, s.Name)
+		}
+	}
+	return names, err
 }
 
 func ensureUnit(ctx context.Context, root, name string) error {
