@@ -211,7 +211,7 @@ func addUserHint(err error) error {
 	}
 	hint := "check the name in agent.toml, that the service's package is installed, and that any directory service responds"
 	if unknownErr.Name == "keylime" {
-		hint = `that user must exist, be in the group tss, and own /var/lib/keylime. See "Install Keylime from source" in the manual`
+		hint = `that user must exist, be in the group tss, and own /var/lib/keylime. See "Install Keylime from source" in /usr/share/doc/omen/docs/reference/keylime.md`
 	}
 	return errhint.Errorf(hint, "%w: %w", ErrMissingUser, err)
 }

@@ -31,6 +31,7 @@ failed step and the cause on one line, and a hint on the next.`,
 			{Name: config.DefaultPath, Text: "The configuration file, described in agent.toml(5). After a change, run \"systemctl reload omen-agent.service\"."},
 			{Name: "/var/lib/omen-agent", Text: "The current and earlier certificates, and omen-agent's state."},
 			{Name: "/run/omen-agent", Text: "Unsealed keys and secrets, in memory."},
+			{Name: "/usr/share/doc/omen/", Text: "The manual, to which hints refer. The package omen installs it on the operator's machine."},
 		},
 		SeeAlso: []string{"agent.toml(5)", "systemd.service(5)", "systemd.generator(7)"},
 	}

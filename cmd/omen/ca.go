@@ -59,7 +59,7 @@ func printCAs(w io.Writer, a setup.CAStatus) {
 	}
 	termsafe.Fprintf(w, "for clients:\tomen ca --pem > omen-root.crt\n")
 	if len(root.Domains) == 0 {
-		termsafe.Fprintf(w, "\tAnyone who controls OpenBao can impersonate any website to clients that trust this root. See \"Limit the root to your domains\" in the manual.\n")
+		termsafe.Fprintf(w, "\tAnyone who controls OpenBao can impersonate any website to clients that trust this root. See \"Limit the root to your domains\" in /usr/share/doc/omen/docs/cas.md.\n")
 	}
 	printRootTrust(w, a.Hosts)
 	for _, s := range a.UnlistedRoots {

@@ -83,7 +83,7 @@ func printRotationProgress(w io.Writer, progress caReplaceOutput) {
 	case len(rotation.PinnedRoles) > 0:
 		termsafe.Fprintf(w, "The new CAs are issuing, except for these roles, whose issuer_ref names an old CA:\n")
 		printEach(w, "  %s\n", rotation.PinnedRoles)
-		termsafe.Fprintf(w, "The rotation waits until no role does. See \"If other clients use the mount\" in the manual.\n")
+		termsafe.Fprintf(w, "The rotation waits until no role does. See \"If other clients use the mount\" in /usr/share/doc/omen/docs/cas.md.\n")
 	case rotation.OldCertificates > 0:
 		termsafe.Fprintf(w, "The new CAs are issuing. Certificates from the old CAs that are still valid: %d. Run the same command again after %s.\n", rotation.OldCertificates, termsafe.Time(rotation.LastOldCertificate.NotAfter.Add(time.Minute)))
 		termsafe.Fprintf(w, "The last one to expire is for %s, with the serial number %s in %s. The rotation does not wait for revoked certificates.\n",

@@ -57,7 +57,7 @@ func (c *initCommand) Run(s *session) error {
 	err := c.run(s)
 	if openbao.IsDenied(err) { // naming only the refused path would take one run for each missing permission
 		return errhint.Errorf(`"omen init" needs the root token, or a policy that allows every path, such as bao-admin. `+
-			`See "Permissions for the setup" in the manual. If you use such a token, `+openbao.ExpiredTokenHint(), "%w", err)
+			`See "Permissions for the setup" in /usr/share/doc/omen/docs/install.md. If you use such a token, `+openbao.ExpiredTokenHint(), "%w", err)
 	}
 	return err
 }

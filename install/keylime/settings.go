@@ -190,6 +190,6 @@ func (p Profile) CheckMainFile(root string) error {
 			return nil
 		}
 	}
-	hint := fmt.Sprintf(`Keylime needs %s in %s or %s. For a new installation, see "Install Keylime from source" in the manual`, name, ConfigDir, VendorDir)
+	hint := fmt.Sprintf(`Keylime needs %s in %s or %s. For a new installation, see "Install Keylime from source" in /usr/share/doc/omen/docs/reference/keylime.md`, name, ConfigDir, VendorDir)
 	return errhint.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -184,22 +185,16 @@ func TestScanFindsEachFormOfCommand(t *testing.T) {
 }
 
 func TestHintsNameExistingSections(t *testing.T) {
-	headingPattern := regexp.MustCompile(`(?m)^#+ (?:\d\. )?(.*)`)
-	exists := map[string]bool{}
-	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
-		for _, path := range must.Get(filepath.Glob(filepath.Join(repoRoot, pattern)))(t) {
-			for _, match := range headingPattern.FindAllSubmatch(must.Get(os.ReadFile(path))(t), -1) {
-				exists[string(match[1])] = true
-			}
-		}
-	}
-	referencePattern := regexp.MustCompile(`"([^"]+)" in the manual`)
 	checked := 0
 	for place, texts := range productTexts(t) {
-		for _, match := range referencePattern.FindAllStringSubmatch(strings.Join(texts, "\n"), -1) {
+		text := strings.Join(texts, "\n")
+		if strings.Contains(text, `" in the manual`) {
+			t.Errorf("%s names a section without its page", place)
+		}
+		for _, reference := range mdtest.FindReferences(text) {
 			checked++
-			if !exists[match[1]] {
-				t.Errorf("%s: the manual has no section %q", place, match[1])
+			if _, err := reference.Read(repoRoot); err != nil {
+				t.Errorf("%s: %v", place, err)
 			}
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -55,14 +56,14 @@ func stringLiterals(node ast.Node) (texts []string) {
 	return texts
 }
 
-// The Markdown documents are not installed on hosts, so a message must be self-contained or name a
-// manual page.
-func TestMessagesDoNotReferToMarkdownDocs(t *testing.T) {
+// Users have no source tree, so a message names a document only as a section of the installed manual.
+func TestMessagesDoNotReferToSourceTree(t *testing.T) {
 	checked := 0
 	for path, file := range parseGoFiles(t, isProductFile, "cmd", "internal", "install", "issuer", "attest") {
 		for _, text := range stringLiterals(file) {
 			checked++
-			if strings.Contains(text, "docs/") || strings.Contains(text, ".md") {
+			references := len(mdtest.FindReferences(text))
+			if strings.Count(text, "docs/") > references || strings.Count(text, ".md") > references {
 				t.Errorf("%s: %q", path, text)
 			}
 		}

@@ -49,7 +49,7 @@ func ToManPage(source []byte, header Header) ([]byte, error) {
 		w.line(".BR %s (%s)%s", escapeRoff(name), section, strings.Repeat(",", min(1, len(header.SeeAlso)-1-n)))
 	}
 	if w.hasSourceLinks {
-		w.line(".PP\nPaths that end in .md refer to the manual in the source tree.")
+		w.line(".PP\nPaths that end in .md refer to the manual, which the package omen installs in /usr/share/doc/omen.")
 	}
 	return []byte(w.out.String()), nil
 }

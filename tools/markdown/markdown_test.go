@@ -49,7 +49,7 @@ The end.
 .BR x (1),
 .BR y (5)
 .PP
-Paths that end in .md refer to the manual in the source tree.
+Paths that end in .md refer to the manual, which the package omen installs in /usr/share/doc/omen.
 `
 
 var testHeader = Header{

@@ -14,7 +14,7 @@ import (
 )
 
 // PinsHint applies if the login key does not confine the Keylime agent.
-const PinsHint = `see "Pin the Keylime agent's settings" in the manual`
+const PinsHint = `see "Pin the Keylime agent's settings" in /usr/share/doc/omen/docs/reference/keylime.md`
 
 // agentToConfine returns the Keylime agent's service, if this host has one and needs its login key.
 func (a *Agent) agentToConfine(loginKeyState string) (spec service.Spec, found bool) {

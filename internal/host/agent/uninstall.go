@@ -195,7 +195,7 @@ func (a *Agent) Forget(ctx context.Context) (*ForgetResult, error) {
 func checkUninstalled(s certSet) error {
 	state := s.readState()
 	if state.Err == nil {
-		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in the manual`, "generation %d of %s is still installed", state.Generation, s.name)
+		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in /usr/share/doc/omen/docs/manage-hosts.md`, "generation %d of %s is still installed", state.Generation, s.name)
 	}
 	return state.readError()
 }

@@ -108,7 +108,7 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 		err = m.runServiceAction(ctx, secret, svc, p)
 	}
 	if err != nil && p.DroppedKeys != "" {
-		return errhint.Errorf(`the service may need the dropped keys. See "Restore an earlier value" in the manual`,
+		return errhint.Errorf(`the service may need the dropped keys. See "Restore an earlier value" in /usr/share/doc/omen/docs/secrets.md`,
 			"the new value no longer has %s: %w", p.DroppedKeys, err)
 	}
 	if err != nil {

@@ -233,7 +233,7 @@ func (a *auditor) checkCAs(now time.Time) {
 		for _, ca := range a.bao.Chain(mount, "default") {
 			if alarm.CALevel(ca.NotBefore, ca.NotAfter, now, 0) != alarm.None && !slices.ContainsFunc(seen, ca.Equal) {
 				seen = append(seen, ca)
-				a.addFinding(KindCA, `the mount cannot issue certificates after that. If it is the fleet's mount, see "The CA cannot issue certificates" in the manual`,
+				a.addFinding(KindCA, `the mount cannot issue certificates after that. If it is the fleet's mount, see "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`,
 					"%s, the CA of %s, expires at %s", ca.Subject, mount, termsafe.Time(ca.NotAfter))
 			}
 		}

@@ -75,7 +75,7 @@ func (a *auditor) checkRootKeys(m joindoc.Mount, cas []*openbao.CA) {
 	for _, keyIssuer := range setup.RootIssuers(m, cas) {
 		switch root := keyIssuer.Certificate(); {
 		case keyIssuer.Mount == m.Path:
-			a.addFinding(KindCA, `only administrators may be able to write to that mount. See "Who chooses the next root" in the manual`,
+			a.addFinding(KindCA, `only administrators may be able to write to that mount. See "Who chooses the next root" in /usr/share/doc/omen/docs/security.md`,
 				"the key of the root %q is in the issuing mount, so a token for %s can choose the next root that hosts trust", x509util.CommonName(root), m.Path)
 		case createdByOmen && !slices.Contains(setup.DedicatedRootMounts(m.Path), keyIssuer.Mount):
 			a.addFinding(KindCA, setup.ForeignRootHint, "the key of the root %q (SHA-256 %s) is in %s, but omen creates root keys in %s",

@@ -35,7 +35,7 @@ func (c *checker) checkHost(h *host) {
 	}
 	if len(h.Roles) == 0 && h.joinDoc == nil { // checkRecord names the role that a joined host lacks
 		c.add(Problem, StepLogin, h.Name, "%s lists no login role.", c.HostPath(h.Name)).
-			withHint(`Without a fleet file, see "Enrol a host by its TPM ID" in the manual.`).withCommand(runline.Apply())
+			withHint(`Without a fleet file, see "Enrol a host by its TPM ID" in /usr/share/doc/omen/docs/plugin/auth-method.md.`).withCommand(runline.Apply())
 	}
 	c.checkLoginKey(h)
 	if state == condition.NeverLoggedIn {

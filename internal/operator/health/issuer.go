@@ -91,7 +91,7 @@ func (c *checker) checkForeignRoots() {
 func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 	if !slices.Contains(c.Mounts, mount) {
 		c.addGlobalFinding(Problem, StepSign, hosts, "The PKI mount %s is not mounted, or this token may not use it.", mount).
-			withHint(`Hosts need the mount at that path. See "The CA cannot issue certificates" in the manual.`).withCommand(runline.ShowMounts())
+			withHint(`Hosts need the mount at that path. See "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md.`).withCommand(runline.ShowMounts())
 		return nil
 	}
 	if !c.isReadable(StepSign, hosts, "the issuers of "+mount, c.Issuers[mount].Err) {
@@ -179,7 +179,7 @@ func (c *checker) checkCRL(mount string, crl *x509.RevocationList, signer *openb
 	if remaining := crl.NextUpdate.Sub(c.Time); remaining < min(crlWarningPeriod, crl.NextUpdate.Sub(crl.ThisUpdate)/12) {
 		c.addGlobalFinding(Warning, StepSign, hosts, "The CRL of %s is not being renewed. Clients that check it reject all certificates after %s.",
 			mount, termsafe.Time(crl.NextUpdate)).
-			withHint(`OpenBao renews a CRL only with auto_rebuild. See "Settings for each PKI mount" in the manual.`).withCommand(runline.Read(mount + "/config/crl"))
+			withHint(`OpenBao renews a CRL only with auto_rebuild. See "Settings for each PKI mount" in /usr/share/doc/omen/docs/plugin/pki-roles.md.`).withCommand(runline.Read(mount + "/config/crl"))
 	}
 	for _, entry := range crl.RevokedCertificateEntries {
 		if entry.SerialNumber.Cmp(signer.Certificate().SerialNumber) == 0 && mount != signer.Mount {

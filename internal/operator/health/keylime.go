@@ -94,7 +94,7 @@ func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {
 		if m.Added {
 			origin = "It was added to the verifier by hand."
 		}
-		f.withHint(origin + ` If it is yours, add it to the fleet file. If it is gone, or is not yours, see "Delete a record that no host uses" in the manual.`).
+		f.withHint(origin + ` If it is yours, add it to the fleet file. If it is gone, or is not yours, see "Delete a record that no host uses" in /usr/share/doc/omen/docs/reference/keylime.md.`).
 			withCommand(runline.Read(keylimestate.Path(c.AuthPath)))
 	}
 	if len(machines) > maxUnknownMachines {

@@ -67,7 +67,7 @@ func repairRoleHint(role *pkirole.Role, fixes openbao.Fields) string {
 	if role.IsFromOmen() {
 		return "To repair the role: " + openbao.Patch(role.Path(), fixes).String()
 	}
-	return `For the settings that omen-agent needs, see "The host's PKI roles" in the manual.`
+	return `For the settings that omen-agent needs, see "The host's PKI roles" in /usr/share/doc/omen/docs/plugin/pki-roles.md.`
 }
 
 func (c *checker) checkRole(h *host, cert *snapshot.Certificate) {

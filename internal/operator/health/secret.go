@@ -73,7 +73,7 @@ func (c *checker) checkSecret(h *host, name string, states map[string]openbao.Se
 			withHint(capitalize(restoreHint) + ".")
 	case code == condition.SecretWithoutValue:
 		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
-			withHint(`See "Store the secret" in the manual. If the host does not need it, remove it from fleet.toml, and run "omen apply --prune".`).withCommand(runline.ShowHost(h.Name))
+			withHint(`See "Store the secret" in /usr/share/doc/omen/docs/secrets.md. If the host does not need it, remove it from fleet.toml, and run "omen apply --prune".`).withCommand(runline.ShowHost(h.Name))
 	case code != "" && h.IsRestricted(): // checkRestriction reports the cause
 	case code == condition.SecretUnusable:
 		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(runline.AgentSecrets())

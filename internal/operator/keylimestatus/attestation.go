@@ -281,7 +281,7 @@ func (e attestationExplainer) explainState(a *Attestation) {
 		a.setHint("Set attest = false for the host in the fleet file, or add the Keylime agent again.", runline.Apply(e.host))
 	case keylimestate.Duplicate:
 		a.Detail = fmt.Sprintf("the host's TPM has registered two Keylime agents, %s and %s", e.Status.UUID, e.Status.ExtraUUID)
-		a.setHint(`A host may be trying to start over under a new UUID. See "Delete a record that no host uses" in the manual.`, runline.ShowHost(e.host))
+		a.setHint(`A host may be trying to start over under a new UUID. See "Delete a record that no host uses" in /usr/share/doc/omen/docs/reference/keylime.md.`, runline.ShowHost(e.host))
 	case keylimestate.Unknown:
 		a.Detail = cmp.Or(e.Status.Reason, "the verifier attests the host's UUID")
 	}
@@ -384,7 +384,7 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 		}
 	case keylimestate.CauseUUIDTaken, keylimestate.CauseUnverified:
 		a.setHint("Check that the tenant's host can reach the Keylime agent. "+
-			`If two machines share this UUID, see "The registrar refuses a Keylime agent with 403" in the manual.`, runline.ShowHost(e.host))
+			`If two machines share this UUID, see "The registrar refuses a Keylime agent with 403" in /usr/share/doc/omen/docs/reference/keylime.md.`, runline.ShowHost(e.host))
 	case keylimestate.CauseManualPolicies:
 		a.setHint(updateHint(e.Status.Agent)+"\nThen set attest = false for the host.", runline.ShowHost(e.host))
 	case keylimestate.CauseOldVerifier:

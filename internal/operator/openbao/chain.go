@@ -28,4 +28,4 @@ func PathToRoot(chain []*x509.Certificate) []*x509.Certificate {
 
 // UnusableCAHint is the hint for a mount of the fleet that cannot issue certificates. It has no command,
 // because omen cannot tell whether the CA was lost, moved or stopped on purpose.
-const UnusableCAHint = `the mount needs a valid default issuer under the root that your clients trust. See "The CA cannot issue certificates" in the manual`
+const UnusableCAHint = `the mount needs a valid default issuer under the root that your clients trust. See "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`

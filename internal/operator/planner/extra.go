@@ -38,7 +38,7 @@ func (c *comparison) checkTrust() {
 	i := slices.IndexFunc(c.fleet.Hosts, func(h *fleet.Host) bool { return h.Trust == fleet.On && !h.TrustAnyName })
 	if i >= 0 && len(roots) > 0 && !slices.ContainsFunc(roots, issuer.HasDNSConstraints) {
 		h := c.fleet.Hosts[i]
-		c.Add(h.LineOf("trust"), `to accept the risk, set trust = "any name". See "Limit the root to your domains" in the manual`,
+		c.Add(h.LineOf("trust"), `to accept the risk, set trust = "any name". See "Limit the root to your domains" in /usr/share/doc/omen/docs/cas.md`,
 			"%s cannot trust a root that may sign for any name: %s", h.Name, program.AnyNameWarning)
 	}
 }

@@ -47,7 +47,7 @@ func DeletedSecret(states map[string]openbao.SecretState, host, name string) (pa
 	for _, candidate := range []string{fleet.HostSecretPath(host, name), fleet.SharedSecretPath(name)} {
 		if states[candidate].IsDeleted {
 			path = "kv/" + candidate
-			return path, fmt.Sprintf(`list its versions with "%s". A version that was deleted by accident can be undeleted: see "Restore an earlier value" in the manual`,
+			return path, fmt.Sprintf(`list its versions with "%s". A version that was deleted by accident can be undeleted: see "Restore an earlier value" in /usr/share/doc/omen/docs/secrets.md`,
 				termsafe.Command("bao", "kv", "metadata", "get", path))
 		}
 	}
@@ -56,10 +56,10 @@ func DeletedSecret(states map[string]openbao.SecretState, host, name string) (pa
 
 // KVUpgradeHint states only the consequences, because other programs may depend on a kv/ of version 1.
 const KVUpgradeHint = "an upgrade cannot be undone, and breaks the mount's other clients until they and their policies use kv/data/PATH instead of kv/PATH. " +
-	`See "Store the secret" in the manual`
+	`See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`
 
 // KVMissingHint is the hint for a missing kv/. A new mount would take the path from a mount that was moved.
-const KVMissingHint = `hosts read their secrets only from a KV version 2 mount at that path. See "Store the secret" in the manual`
+const KVMissingHint = `hosts read their secrets only from a KV version 2 mount at that path. See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`
 
 // isKnownMissing reports whether a path below kv/ was checked and has no value.
 func (o *Observed) isKnownMissing(path string) bool {
@@ -113,7 +113,7 @@ func (dc *driftCollector) compareSecrets(r *report.Report) {
 				dc.addDrift(false, hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
 				continue
 			}
-			dc.addDrift(false, "the host reads it from kv/"+hostPath+", or else from kv/"+fleet.SharedSecretPath(name)+`. See "Store the secret" in the manual`, "the secret %s has no value yet", name)
+			dc.addDrift(false, "the host reads it from kv/"+hostPath+", or else from kv/"+fleet.SharedSecretPath(name)+`. See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`, "the secret %s has no value yet", name)
 		case condition.SecretUnusable:
 			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
 		case condition.SecretServiceFault:

@@ -33,7 +33,7 @@ func (a *applier) recordLoginKey(bao *openbao.Client, h *fleet.Host, d *planner.
 		return nil
 	}
 	if owner := a.claimLoginKey(h.Name, key); owner != h.Name {
-		return errhint.Errorf(`a cloned disk needs its own key. See "Golden images, clones and snapshots" in the manual`, "the host has the same login key as %s", owner)
+		return errhint.Errorf(`a cloned disk needs its own key. See "Golden images, clones and snapshots" in /usr/share/doc/omen/docs/tpms.md`, "the host has the same login key as %s", owner)
 	}
 	bao.Apply(a.observed.RequireLoginKey(h, key))
 	if err := bao.Err(); err != nil {

@@ -112,7 +112,7 @@ func (i *initializer) noteExpiry(path string) {
 	if idx < 0 {
 		return
 	}
-	i.Notef(`%q expires at %s, and no host can renew after that. See "The CA cannot issue certificates" in the manual`,
+	i.Notef(`%q expires at %s, and no host can renew after that. See "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`,
 		x509util.CommonName(chain[idx]), termsafe.Time(chain[idx].NotAfter))
 }
 

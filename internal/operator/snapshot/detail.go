@@ -36,7 +36,7 @@ func (h *Host) RefusalHints(auth string) []string {
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleClone:
 		return []string{
-			`if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot, see "Revert a VM snapshot, clone a VM or clear a TPM" in the manual`,
+			`if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot, see "Revert a VM snapshot, clone a VM or clear a TPM" in /usr/share/doc/omen/docs/manage-hosts.md`,
 			"otherwise, two machines are using the same TPM ID. Quarantine the host: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke"),
 		}
 	case attest.RuleTPMTaken:
@@ -50,7 +50,7 @@ func (h *Host) RefusalHints(auth string) []string {
 			role = h.Roles[0]
 		}
 		return []string{"check which TPMs are trusted: " + termsafe.Command("bao", "read", auth+"/config") + ", and ek_classes in " + termsafe.Command("bao", "read", auth+"/role/"+role),
-			`if its TPM has no certificate, see "Add a host whose TPM has no EK certificate" in the manual`}
+			`if its TPM has no certificate, see "Add a host whose TPM has no EK certificate" in /usr/share/doc/omen/docs/tpms.md`}
 	default:
 		return []string{`for details, run "omen-agent status" on the host`}
 	}
