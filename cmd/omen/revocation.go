@@ -24,7 +24,7 @@ func printRevokedCertificates(w io.Writer, r *admin.Revocation) {
 		termsafe.Fprintf(w, "not revoked: %s %s (serial number %s in %s)\n", strings.Join(c.Names, ", "), whyNotRevoked(c), c.Serial, c.Mount)
 	}
 	if len(r.Shared) > 0 {
-		termsafe.Fprintf(w, "hint: another machine may depend on these certificates, and a revocation is permanent. See \"Revoke one certificate\" in /usr/share/doc/omen/docs/certificates.md\n")
+		termsafe.Fprintf(w, "hint: another machine may depend on these certificates, and a revocation is permanent. See \"Certificates that --revoke leaves valid\" in /usr/share/doc/omen/docs/reference/errors.md\n")
 	}
 	printEach(w, "not revoked: %s\n", r.Unrevocable)
 	switch {

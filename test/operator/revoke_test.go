@@ -4,11 +4,14 @@ package operator
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/mdtest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 type revokeFleet struct {
@@ -134,6 +137,20 @@ func TestRevokeSparesCertificateThatAnotherHostReports(t *testing.T) {
 	f.wantCRL(fleettest.PKIPath, own)
 	f.quarantine("web*", wantedLists{})
 	f.wantCRL(fleettest.PKIPath, own, inUse)
+}
+
+// A quarantined host cannot renew, so the section must not depend on that.
+func TestNamedSectionRevokesSharedCertificate(t *testing.T) {
+	f := newRevokeFleet(t)
+	f.install(f.Enrol("web3", "nginx"), "www.test")
+	stolen := f.install(f.Enrol("web4", "nginx"), "www.test")
+	got := runOmenLine(t, "quarantine web4 --revoke -y")
+	got.expect(10, "not revoked: .*"+stolen)
+
+	section := must.Get(mdtest.FindReferences(got.stdout)[0].Read("../.."))(t)
+	command := regexp.MustCompile("[^`\n]*/revoke [^`\n]*").FindString(section)
+	runShell(t, strings.NewReplacer("MOUNT", fleettest.PKIPath, "SERIAL", stolen).Replace(command)).expect(0)
+	f.wantCRL(fleettest.PKIPath, stolen)
 }
 
 func TestRevokeListsPrunedCertificates(t *testing.T) {
