@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/releases"
@@ -189,11 +190,32 @@ func (f *operatedFleet) checkOutagesPage(t *testing.T) {
 	f.bao.waitForMessage("bao token lookup", "policies")
 }
 
+// removePackageFirst removes omen-agent from web3, and follows the message up to the section that it names. That
+// section's commands must do no harm if the reader overlooks the advice to reinstall.
+func (f *operatedFleet) removePackageFirst(t *testing.T) {
+	message := f.web3.runAndMatch("0", "apt-get -y remove omen-agent", "reinstall the package")
+	section := must.Get(mdtest.FindReferences(message)[0].Read("../.."))(t)
+	for _, block := range mdtest.ParseBlocks(section) {
+		for _, exchange := range must.Get(mdtest.ParseExchanges(block.Text))(t) {
+			f.web3.mustRun("! { " + exchange.Command + "; }")
+		}
+	}
+	f.web3.mustRun("dpkg --install omen-agent_*.deb")
+}
+
 func (f *operatedFleet) checkUninstallPage(t *testing.T) {
 	// The page requires that no service uses Omen's files any more.
 	f.web3.mustRun("rm /etc/nginx/conf.d/site.conf && systemctl reload nginx")
 
+	const siteKey = "/etc/app/tls-client.key"
+	original := f.web3.mustRun("mkdir /etc/app && openssl genpkey -algorithm ed25519 -out " + siteKey + " && cat " + siteKey)
+	f.bao.mustRun(`printf '[host.web3.tls-client]\nnames = ["app.example.test"]\nfiles.directory = "/etc/app"\n' >>fleet.toml && omen apply --yes web3`)
+	f.removePackageFirst(t)
+
 	f.runHowTo(t, "docs/manage-hosts.md#uninstall-omen", nil)
+	if restored := f.web3.mustRun("cat " + siteKey); restored != original {
+		t.Error("the site's key is not restored")
+	}
 	f.web3.mustRun("systemctl restart nginx")
 	const leftovers = "ls -d /usr/bin/omen-agent /etc/omen-agent /var/lib/omen-agent /etc/nginx/omen/* 2>/dev/null || true"
 	if output := f.web3.mustRun(leftovers); output != "" {
