@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -41,12 +42,13 @@ func (s *session) assessHosts(bao *openbao.Client, hosts []*snapshot.Host, file 
 
 // findingsAfterApply returns the findings that neither a host's error nor its drift has shown.
 func (s *session) findingsAfterApply(bao *openbao.Client, file *fleet.Fleet, diff *planner.Diff, results []*rollout.Result) []*health.Finding {
-	hasError, hasDrift := map[string]bool{}, map[string]bool{}
+	hasError := map[string]bool{}
 	for _, r := range results {
 		hasError[r.Host] = r.Err != nil || r.HeldBack
 	}
+	drifts := map[string][]condition.ID{}
 	for _, drift := range diff.Drifts {
-		hasDrift[drift.Host] = true
+		drifts[drift.Host] = append(drifts[drift.Host], drift.Condition)
 	}
 	var hosts []*snapshot.Host
 	for _, record := range diff.Suspect {
@@ -58,7 +60,19 @@ func (s *session) findingsAfterApply(bao *openbao.Client, file *fleet.Fleet, dif
 		return nil
 	}
 	snapshot.LoadCertificates(bao, hosts)
-	return lists.Filter(s.assessHosts(bao, hosts, file), func(f *health.Finding) bool { return f.IsAlarm() || !hasDrift[f.Host] })
+	return lists.Filter(s.assessHosts(bao, hosts, file), func(f *health.Finding) bool { return addsToDrifts(f, drifts[f.Host]) })
+}
+
+// addsToDrifts reports whether a finding says more than its host's drifts, whose conditions are given. The
+// warnings of a host with a drift mostly restate its differences from the file.
+func addsToDrifts(f *health.Finding, drifts []condition.ID) bool {
+	switch {
+	case len(drifts) == 0, f.IsAlarm():
+		return true
+	case f.Condition.Code != "" && slices.Contains(drifts, f.Condition):
+		return false
+	}
+	return f.Level == health.Problem
 }
 
 // A sharedFinding is a finding with all hosts that have an equal one.

@@ -10,6 +10,15 @@ import "crypto/x509"
 // Code identifies a kind of condition.
 type Code string
 
+// Unattested is the condition of a host that Keylime does not attest, or that OpenBao restricts for that reason.
+const Unattested Code = "unattested"
+
+// An ID identifies a condition of a host, so that a command with two sources shows the condition once.
+type ID struct {
+	Code Code
+	Name string // of the certificate or secret, if any
+}
+
 // Condition is one way in which a host is not as it should be.
 type Condition struct {
 	Code  Code

@@ -27,7 +27,7 @@ func (c *checker) checkCertificates(h *host) {
 			continue
 		}
 		for _, code := range cert.Conditions(c.Time) {
-			c.addCondition(h, cert, code)
+			c.addCondition(h, cert, code).Condition = condition.ID{Code: code, Name: cert.Name}
 			h.explainedAlarms = append(h.explainedAlarms, alarmByCondition[code])
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
@@ -56,25 +56,27 @@ func (c *checker) isLeftoverRole(h *host, cert *snapshot.Certificate) bool {
 	return !c.isListed(h, cert)
 }
 
-func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code condition.Code) {
+func (c *checker) addCondition(h *host, cert *snapshot.Certificate, code condition.Code) *Finding {
 	remaining := cert.NotAfter.Sub(c.Time)
 	switch code {
 	case condition.Revoked:
-		c.add(Problem, StepInstall, h.Name, "The installed certificate for %s is revoked.", cert.Name).
+		return c.add(Problem, StepInstall, h.Name, "The installed certificate for %s is revoked.", cert.Name).
 			withHint("The host replaces it at its next check-in, or you can renew now.").withHostCommand(runline.AgentRenew())
 	case condition.Unrecorded:
 		c.restoreEvidence = append(c.restoreEvidence, h)
-		c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(runline.Apply())
+		return c.add(Problem, StepInstall, h.Name, "OpenBao has no record of the certificate for %s. Was OpenBao restored from a backup?", cert.Name).withCommand(runline.Apply())
 	case condition.Missing:
-		c.add(Problem, StepInstall, h.Name, "%s has no valid certificate for the names in %s.", cert.Name, cert.Role).withCommand(runline.Apply())
+		return c.add(Problem, StepInstall, h.Name, "%s has no valid certificate for the names in %s.", cert.Name, cert.Role).withCommand(runline.Apply())
 	case condition.Expired:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.FormatDuration(-remaining)).withHostCommand(runline.AgentRenew())
+		return c.add(Problem, StepInstall, h.Name, "The certificate for %s expired %s ago.", cert.Name, alarm.FormatDuration(-remaining)).withHostCommand(runline.AgentRenew())
 	case condition.Expiring:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(runline.AgentRenew())
+		return c.add(Problem, StepInstall, h.Name, "The certificate for %s expires in %s.", cert.Name, alarm.FormatDuration(remaining)).withHostCommand(runline.AgentRenew())
 	case condition.Stopped:
-		c.add(NotChecked, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).isNote = true
+		f := c.add(NotChecked, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label())
+		f.isNote = true
+		return f
 	default:
-		c.add(Problem, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
+		return c.add(Problem, StepInstall, h.Name, "The certificate for %s is %s.", cert.Name, cert.Observed.Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
 	}
 }
 

@@ -3,6 +3,7 @@
 package health
 
 import (
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -73,7 +74,9 @@ func (c *checker) noteAttestation(name string, a *keylimestatus.Attestation) {
 	if a.State == keylimestate.Attested { // the detail says why that state means too little
 		subject = "Keylime"
 	}
-	c.add(level, StepKeylime, name, "%s: %s.", subject, a.Detail).withAdviceOf(a)
+	f := c.add(level, StepKeylime, name, "%s: %s.", subject, a.Detail)
+	f.Condition.Code = condition.Unattested
+	f.withAdviceOf(a)
 }
 
 // withAdviceOf copies the hint and the command for a Keylime state.

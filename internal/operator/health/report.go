@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/runline"
 )
 
@@ -47,6 +48,9 @@ type Finding struct {
 	Hint    string `json:"remedy,omitempty"`     // what to do, or when to run Command
 	Command string `json:"command,omitempty"`    // a command from package runline
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
+
+	// Condition is set if the plan has a drift for the same condition.
+	Condition condition.ID `json:"-"`
 
 	isNote     bool
 	isRepeated bool   // see [Finding.IsRepeated]

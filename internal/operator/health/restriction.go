@@ -3,6 +3,7 @@
 package health
 
 import (
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/runline"
@@ -16,6 +17,7 @@ func (c *checker) checkRestriction(h *host) {
 		return
 	}
 	f := c.add(Problem, StepKeylime, h.Name, "Restricted: %s.", h.Keylime.Restriction)
+	f.Condition.Code = condition.Unattested
 	if c.Keylime.Outage() != nil {
 		return // checkKeylime reports the outage once, for the whole fleet
 	}

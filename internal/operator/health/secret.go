@@ -67,21 +67,25 @@ func (c *checker) checkSecret(h *host, name string, states map[string]openbao.Se
 	if code != "" {
 		h.explainedAlarms = append(h.explainedAlarms, alarm.KindSecret)
 	}
+	var f *Finding
 	switch {
 	case code == condition.SecretWithoutValue && deleted != "":
-		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value, because the latest version of %s was deleted.", name, deleted).
+		f = c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value, because the latest version of %s was deleted.", name, deleted).
 			withHint(capitalize(restoreHint) + ".")
 	case code == condition.SecretWithoutValue:
-		c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
+		f = c.add(Problem, StepCheckIn, h.Name, "The secret %s has no value in kv/%s or kv/%s.", name, own, shared).
 			withHint(`See "Store the secret" in /usr/share/doc/omen/docs/secrets.md. If the host does not need it, remove it from fleet.toml, and run "omen apply --prune".`).withCommand(runline.ShowHost(h.Name))
 	case code != "" && h.IsRestricted(): // checkRestriction reports the cause
 	case code == condition.SecretUnusable:
-		c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(runline.AgentSecrets())
+		f = c.add(Problem, StepCheckIn, h.Name, "The host cannot use the secret %s.", name).withHint("Fetch it now. If that fails, the command prints the cause.").withHostCommand(runline.AgentSecrets())
 	case code == condition.SecretNotFetched:
-		c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(runline.AgentSecrets())
+		f = c.add(Warning, StepCheckIn, h.Name, "The host has not fetched the secret %s.", name).withHostCommand(runline.AgentSecrets())
 	case code == condition.SecretServiceFault:
-		c.add(Problem, StepCheckIn, h.Name, "The secret %s is %s.", name, observed.State(reported.Observed).Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
+		f = c.add(Problem, StepCheckIn, h.Name, "The secret %s is %s.", name, observed.State(reported.Observed).Label()).withHint(statusHint).withHostCommand(runline.AgentStatus())
 	case reported.State == "" && h.joinDoc != nil:
-		c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(runline.Apply())
+		f = c.add(Warning, StepCheckIn, h.Name, "The host does not fetch the secret %s, which %s lists.", name, c.File.File).withCommand(runline.Apply())
+	}
+	if f != nil {
+		f.Condition = condition.ID{Code: code, Name: name}
 	}
 }

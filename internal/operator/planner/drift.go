@@ -51,6 +51,9 @@ type Drift struct {
 	// Waiting is true if the drift is expected, and ends by itself.
 	Waiting bool `json:"-"`
 
+	// Condition is set if "omen status" has a finding for the same condition.
+	Condition condition.ID `json:"-"`
+
 	unrecorded bool // whether OpenBao has no record of the host's certificate
 }
 

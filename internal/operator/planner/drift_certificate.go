@@ -23,7 +23,7 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, roles *rolePlan
 		reported, configured := r.Find(cert.Name)
 		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
 		case !configured:
-			dc.addJoinDrift(true, "%s has no certificate", cert.Name)
+			dc.addJoinDrift(true, "%s has no certificate", cert.Name).Condition = condition.ID{Code: condition.Missing, Name: cert.Name}
 		case dc.isWithheld(cert.Name):
 		case installed != nil:
 			dc.compareContent(cert, condition.ContentOf(installed), names[cert.Name])
@@ -100,29 +100,37 @@ func (dc *driftCollector) compareCommonName(certificate string, installed *x509.
 // checkCertificate records the conditions of a certificate that the host reports.
 func (dc *driftCollector) checkCertificate(record openbao.Host, reported report.Certificate) {
 	facts, isListed := dc.certificateFacts(record, reported)
-	name := reported.Name
 	for _, code := range condition.OfCertificate(facts, dc.observed.Time) {
-		switch {
-		case dc.isWithheld(name):
-		case code == condition.Stopped && dc.isRestricted: // the restriction's hint covers the Keylime agent
-		case code == condition.Expired:
-			dc.addDrift(false, statusHint, "the certificate for %s has expired", name)
-		case code == condition.NotServed && facts.Observed != observed.NotInUse:
-			dc.addDrift(false, statusHint, "the certificate for %s is %s", name, facts.Observed.Label())
-		case code == condition.NotServed:
-			dc.addDrift(false, statusHint, "%s is not using its certificate", name)
-		case code == condition.Stopped:
-			dc.addDrift(false, "start the service when you need it", "%s is not using its certificate, because it is not running", name)
-		case !isListed: // the plan renews only the certificates in the file
-		case code == condition.Missing:
-			drift := dc.addRenewalDrift(name, statusHint, "%s has no certificate", name)
-			dc.fixedByJoin = append(dc.fixedByJoin, drift) // a join that was rolled back leaves such a report
-		case code == condition.Revoked:
-			dc.addRenewalDrift(name, "the host replaces it at its next check-in. "+renewNowHint, "the certificate for %s is revoked", name)
-		case code == condition.Unrecorded:
-			dc.addRenewalDrift(name, `OpenBao cannot revoke it. To replace it, run "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", name).unrecorded = true
+		if drift := dc.addCertificateDrift(reported.Name, code, facts.Observed, isListed); drift != nil {
+			drift.Condition = condition.ID{Code: code, Name: reported.Name}
 		}
 	}
+}
+
+// addCertificateDrift returns nil for a condition that is no drift.
+func (dc *driftCollector) addCertificateDrift(name string, code condition.Code, state observed.State, isListed bool) (drift *Drift) {
+	switch {
+	case dc.isWithheld(name):
+	case code == condition.Stopped && dc.isRestricted: // the restriction's hint covers the Keylime agent
+	case code == condition.Expired:
+		drift = dc.addDrift(false, statusHint, "the certificate for %s has expired", name)
+	case code == condition.NotServed && state != observed.NotInUse:
+		drift = dc.addDrift(false, statusHint, "the certificate for %s is %s", name, state.Label())
+	case code == condition.NotServed:
+		drift = dc.addDrift(false, statusHint, "%s is not using its certificate", name)
+	case code == condition.Stopped:
+		drift = dc.addDrift(false, "start the service when you need it", "%s is not using its certificate, because it is not running", name)
+	case !isListed: // the plan renews only the certificates in the file
+	case code == condition.Missing:
+		drift = dc.addRenewalDrift(name, statusHint, "%s has no certificate", name)
+		dc.fixedByJoin = append(dc.fixedByJoin, drift) // a join that was rolled back leaves such a report
+	case code == condition.Revoked:
+		drift = dc.addRenewalDrift(name, "the host replaces it at its next check-in. "+renewNowHint, "the certificate for %s is revoked", name)
+	case code == condition.Unrecorded:
+		drift = dc.addRenewalDrift(name, `OpenBao cannot revoke it. To replace it, run "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", name)
+		drift.unrecorded = true
+	}
+	return drift
 }
 
 // certificateFacts also reports whether the host has joined, and the file lists the certificate.

@@ -20,7 +20,9 @@ func (dc *driftCollector) addRestrictionDrift(a *keylimestatus.Attestation) {
 	if a.Detail != "" {
 		problem += "; " + a.Detail
 	}
-	dc.addDrift(false, strings.TrimSpace(a.Hint+"\n"+a.Command), "%s", problem).Persists = true
+	drift := dc.addDrift(false, strings.TrimSpace(a.Hint+"\n"+a.Command), "%s", problem)
+	drift.Persists = true
+	drift.Condition.Code = condition.Unattested
 }
 
 // isWithheld reports whether a restriction keeps the host from renewing a certificate.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -211,6 +212,7 @@ func (p *hostPlanner) recordAttestationDrift(stored keylimestate.Record) {
 		return
 	}
 	drift := &Drift{Host: p.host.Name, Problem: "Keylime is not attesting the host: " + a.Detail, Hint: strings.TrimSpace(a.Hint + "\n" + a.Command)}
+	drift.Condition.Code = condition.Unattested
 	switch {
 	case a.Waiting:
 		drift.Problem = "waiting: " + a.Detail

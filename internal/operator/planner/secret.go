@@ -107,20 +107,25 @@ func (dc *driftCollector) compareSecrets(r *report.Report) {
 		hostPath := fleet.HostSecretPath(dc.host.Name, name)
 		lacksValue := dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(fleet.SharedSecretPath(name))
 		reported := ReportedSecret(r, name)
-		switch condition.OfSecret(reported, lacksValue) {
-		case condition.SecretWithoutValue:
-			if path, hint := DeletedSecret(dc.observed.SecretStates, dc.host.Name, name); path != "" {
-				dc.addDrift(false, hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
-				continue
-			}
-			dc.addDrift(false, "the host reads it from kv/"+hostPath+", or else from kv/"+fleet.SharedSecretPath(name)+`. See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`, "the secret %s has no value yet", name)
-		case condition.SecretUnusable:
-			dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
-		case condition.SecretServiceFault:
-			dc.addDrift(false, statusHint, "the secret %s is %s", name, observed.State(reported.Observed).Label())
-		case condition.SecretNotFetched:
-			dc.addDrift(false, `the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
-		default:
+		if code := condition.OfSecret(reported, lacksValue); code != "" {
+			dc.addSecretDrift(name, code, observed.State(reported.Observed)).Condition = condition.ID{Code: code, Name: name}
 		}
+	}
+}
+
+func (dc *driftCollector) addSecretDrift(name string, code condition.Code, state observed.State) *Drift {
+	switch code {
+	case condition.SecretWithoutValue:
+		if path, hint := DeletedSecret(dc.observed.SecretStates, dc.host.Name, name); path != "" {
+			return dc.addDrift(false, hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
+		}
+		source := "the host reads it from kv/" + fleet.HostSecretPath(dc.host.Name, name) + ", or else from kv/" + fleet.SharedSecretPath(name)
+		return dc.addDrift(false, source+`. See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`, "the secret %s has no value yet", name)
+	case condition.SecretUnusable:
+		return dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
+	case condition.SecretServiceFault:
+		return dc.addDrift(false, statusHint, "the secret %s is %s", name, state.Label())
+	default:
+		return dc.addDrift(false, `the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
 	}
 }
