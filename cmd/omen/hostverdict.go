@@ -60,12 +60,11 @@ type adviceList struct {
 	taken    []string
 }
 
-// take returns the lines of advice for f that it has not returned before. If f's hint ends with
-// "omen enable", and another finding's hint says when to run that, the other hint replaces f's.
+// take returns the lines of advice for f that it has not returned before. If f's hint says when to enable the
+// host, Keylime's hint for that replaces it, because that hint also has the diagnosis.
 func (a *adviceList) take(f *health.Finding) []string {
-	enable := termsafe.Command("omen", "enable", f.Host)
-	i := slices.IndexFunc(a.findings, func(other *health.Finding) bool { return strings.Contains(other.Hint, "("+enable+")") })
-	if i >= 0 && strings.HasSuffix(f.Hint, enable) {
+	i := slices.IndexFunc(a.findings, func(other *health.Finding) bool { return other.Step == health.StepKeylime && other.EnablesHost })
+	if i >= 0 && f.EnablesHost {
 		f = a.findings[i]
 	}
 	lines := lists.Subtract(strings.Split(f.NextStep(), "\n"), "")

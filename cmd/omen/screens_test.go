@@ -4,6 +4,7 @@ package main
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,15 +39,20 @@ func sampleHost(name, certificate string, state observed.State, now time.Time) *
 	}
 }
 
+// violationFindings returns the real findings about a host that was quarantined for a violation.
 func violationFindings() []*health.Finding {
-	return []*health.Finding{
-		{Level: health.Problem, Step: health.StepLogin, Host: "node1", Message: "The host is quarantined.", Hint: keylimestatus.RepairViolationHint + "Only if you know why it was blocked, and trust it again, let it log in: omen enable node1", Command: "omen host node1"},
-		{
-			Level: health.Problem, Step: health.StepKeylime, Host: "node1", Message: "Keylime state failing: the host fails attestation: ima.validation.ima-ng.not_in_allowlist.",
-			Hint:    keylimestatus.RepairViolationHint + "Then enable the host (omen enable node1). On the tenant's host, this command lists every file that the policy lacks.",
-			Command: "omen runtime-policy check base node1",
-		},
-	}
+	record := keylimestate.Record{Settings: &keylimestate.Settings{Policy: "base"}, Binding: &keylimestate.Binding{Managed: true}}
+	record.Status.State = keylimestate.Failing
+	record.Status.Violation = true
+	record.Status.Policy = "base"
+	record.Status.Reason = "ima.validation.ima-ng.not_in_allowlist"
+	attestations := keylimestatus.NewAttestations(&keylimestate.Fleet{Poll: new(keylimestate.Poll), Hosts: []keylimestate.Host{{Name: "node1", Record: record}}})
+	h := sampleHost("node1", "agent", observed.InUse, time.Now())
+	h.State = "quarantined"
+	h.Certificates = nil // the snapshot has no PKI mounts
+	h.Keylime = attestations.ForHost("node1", true)
+	findings := health.Assess(&snapshot.Snapshot{Hosts: []*snapshot.Host{h}, Keylime: attestations}, nil).Findings
+	return slices.DeleteFunc(findings, func(f *health.Finding) bool { return f.Host != h.Name })
 }
 
 // TestGoldenScreens records the main screens as a terminal of 80 columns shows them.

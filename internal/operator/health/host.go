@@ -30,7 +30,7 @@ const (
 func (c *checker) checkHost(h *host) {
 	state := condition.OfRecord(h.Host.Host)
 	if state == condition.Blocked {
-		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint(h.enableHint()).withCommand(runline.ShowHost(h.Name))
+		c.add(Problem, StepLogin, h.Name, "The host is %s.", h.State).withHint(h.enableHint()).withCommand(runline.ShowHost(h.Name)).EnablesHost = true
 		return
 	}
 	if len(h.Roles) == 0 && h.joinDoc == nil { // checkRecord names the role that a joined host lacks

@@ -84,6 +84,7 @@ func (f *Finding) withAdviceOf(a *keylimestatus.Attestation) {
 	f.Hint = a.Hint
 	f.Command = a.Command
 	f.OnHost = a.OnHost
+	f.EnablesHost = a.EnablesHost
 }
 
 func (c *checker) noteUnknownMachines(machines []keylimestate.Machine) {

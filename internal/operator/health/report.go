@@ -49,6 +49,8 @@ type Finding struct {
 	Command string `json:"command,omitempty"`    // a command from package runline
 	OnHost  bool   `json:"run_on_host,omitzero"` // Command must run on Host, not on the operator's machine
 
+	// EnablesHost is set if Hint says when to run "omen enable".
+	EnablesHost bool `json:"-"`
 	// Condition is set if the plan has a drift for the same condition.
 	Condition condition.ID `json:"-"`
 

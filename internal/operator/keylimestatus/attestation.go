@@ -28,6 +28,8 @@ type Attestation struct {
 	Hint    string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
 	OnHost  bool   `json:"-"` // whether Command must run on the host itself
+	// EnablesHost is set if Hint says when to run "omen enable".
+	EnablesHost bool `json:"-"`
 
 	// Limit is the require_attestation that OpenBao enforces, in seconds.
 	Limit int64 `json:"require_attestation,omitempty"`
@@ -95,6 +97,7 @@ func (a *Attestation) setHint(hint string, command runline.Command) {
 	a.Hint = hint
 	a.Command = command.String()
 	a.OnHost = false
+	a.EnablesHost = false
 }
 
 func (a *Attestation) setHintOnHost(hint string, command runline.Command) {

@@ -30,10 +30,12 @@ func (e attestationExplainer) setRecoveryHint(a *Attestation, repair string) {
 	switch {
 	case e.Settings != nil && !e.active:
 		a.setHint(repair+"Then enable the host, which also adds its Keylime agent to the verifier again: "+enableCommand, runline.ShowHost(e.host))
+		a.EnablesHost = true
 	case e.Settings != nil:
 		a.setHint(repair+"Then add its Keylime agent to the verifier again: "+runline.Apply(e.host).String(), runline.ShowHost(e.host))
 	case a.State != keylimestate.Failing:
 		a.setHint(repair+"Then clear the violation: "+enableCommand, runline.ShowHost(e.host))
+		a.EnablesHost = true
 	default:
 		a.setHint(repair+updateHint(e.Status.Agent), runline.ShowHost(e.host))
 	}
@@ -42,15 +44,18 @@ func (e attestationExplainer) setRecoveryHint(a *Attestation, repair string) {
 // addDiagnosisHint offers a command that shows what was violated.
 func (e attestationExplainer) addDiagnosisHint(a *Attestation) {
 	recovery := a.Hint + "\n"
+	enablesHost := a.EnablesHost
 	if e.Settings == nil {
 		recovery += `Afterwards, run "` + termsafe.Command("omen", "enable", e.host) + `". `
+		enablesHost = true
 	}
 	// In push mode, Keylime does not report which kind of policy was violated.
 	if e.Status.Policy != "" && (e.Status.Push || strings.Contains(e.Status.Reason, "ima.validation.")) {
 		a.setHint(recovery+"On the tenant's host, this command lists every file that the policy lacks.", runline.CheckPolicy(e.Status.Policy, e.host))
-		return
+	} else {
+		a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", runline.ShowViolations())
 	}
-	a.setHint(recovery+"On the verifier's host, this command shows the offending file or PCR.", runline.ShowViolations())
+	a.EnablesHost = enablesHost
 }
 
 // explainEarlierViolation describes a violation that OpenBao has kept, and that the verifier no
