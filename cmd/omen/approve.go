@@ -47,7 +47,7 @@ func (c *approveCommand) Run(s *session, bao *openbao.Client) error {
 		return err
 	}
 	if file != nil {
-		bao.Fail(c.applyFleetEntry(s, bao, file))
+		bao.Fail(c.applyFleetEntry(s, bao, file, code))
 	}
 	plan, approval := admin.Approve(bao, c.Host, code)
 	bao.Fail(plan.Execute())
@@ -81,11 +81,17 @@ func isDisplayedCode(text string) bool {
 }
 
 // applyFleetEntry applies the host's entry in the fleet file. This creates the host's PKI roles
-// before the host requests certificates.
-func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client, file *fleet.Fleet) error {
-	onResult := func(r *rollout.Result) { printFailures(s.stderr, r) }
-	plan, diff := rollout.Apply(bao, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, OnResult: onResult, Immediate: true})
-	if err := plan.Execute(); err != nil {
+// before the host requests certificates. It shows no plan, so it must not change an existing host.
+func (c *approveCommand) applyFleetEntry(s *session, bao *openbao.Client, file *fleet.Fleet, code attest.Code) error {
+	plan, diff := rollout.Apply(bao.Child(), rollout.Rollout{
+		Fleet: file, Options: planner.Options{NoSSH: true}, OnlyHosts: []string{c.Host}, Immediate: true, OnlyNew: true,
+		OnResult: func(r *rollout.Result) { printFailures(s.stderr, r) },
+	})
+	err := plan.Execute()
+	if existing, ok := errors.AsType[*rollout.HostExistsError](err); ok {
+		return errhint.Errorf(admin.ExistingHostHint(existing.Name, code), "%w", err)
+	}
+	if err != nil {
 		return err
 	}
 	return diff.CheckLoginKeys()

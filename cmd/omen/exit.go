@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/autounseal"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -71,7 +72,7 @@ func exitCode(err error) int {
 		return exitUsage
 	case errors.Is(err, autounseal.ErrLateTPM):
 		return exitRestart
-	case openbao.IsResponseError(err):
+	case openbao.IsResponseError(err), errors.As(err, new(*rollout.HostExistsError)): // OpenBao would refuse that host
 		return exitRefused
 	case openbao.IsUnreachable(err):
 		return exitUnreachable

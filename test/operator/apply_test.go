@@ -91,6 +91,7 @@ func TestPlanAndApply(t *testing.T) {
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
 	code := string(f.NewHost("web5").ID.Code())
 	runOmen(t, code, "approve", "web5", "-f", sshFleet).expect(0, "No machine with this code is waiting yet")
+	runOmen(t, code, "approve", "web5", "-f", sshFleet).expect(0, "No machine with this code is waiting yet") // can be repeated
 	if f.Read(fleettest.PKIPath+"/roles/web5.nginx") == nil {
 		t.Error("the approved host has no PKI role")
 	}

@@ -84,11 +84,16 @@ func Approve(bao *openbao.Client, host string, code attest.Code) (*plan.Plan, *A
 		approval.TPMID, _ = response["tpm_id"].(string)
 		approval.Expires, _ = response["expires"].(string)
 		if err := bao.Err(); openbao.IsResponseError(err) && strings.Contains(err.Error(), "already exists") {
-			return errhint.Errorf("give the machine another name. If it is the same host with a new TPM, run: "+termsafe.Command("omen", "replace-tpm", host, code.String()), "%w", err)
+			return errhint.Errorf(ExistingHostHint(host, code), "%w", err)
 		}
 		return bao.Err()
 	}
 	return p, approval
+}
+
+// ExistingHostHint is the hint for an approval under the name of an existing host.
+func ExistingHostHint(host string, code attest.Code) string {
+	return "give the machine another name. If it is the same host with a new TPM, run: " + termsafe.Command("omen", "replace-tpm", host, code.String())
 }
 
 // Deny plans to ban the TPM of the pending machine that displays the given code. It fails unless

@@ -54,7 +54,16 @@ type Rollout struct {
 	// Immediate is true if the caller executes the plan without waiting for a confirmation. The PKI roles of
 	// hosts outside OnlyHosts are then read only for the plan, and not again under the lock.
 	Immediate bool
+
+	// OnlyNew makes the plan fail with a [HostExistsError] if OpenBao has a record of one of OnlyHosts.
+	OnlyNew bool
 }
+
+// HostExistsError means that a host which should be new has a record, perhaps under its previous name.
+type HostExistsError struct{ Name string }
+
+// Error implements the error interface.
+func (e *HostExistsError) Error() string { return "host " + e.Name + " already exists" }
 
 // Progress reports that [Apply] has started or finished one host.
 type Progress struct {
@@ -158,12 +167,24 @@ func (r Rollout) compare(bao *openbao.Client, q snapshot.PlanQuery) (*planner.Ob
 	observed := snapshot.ForPlan(bao, r.Fleet, q)
 	diff, err := planner.Compare(r.Fleet, observed, r.Options)
 	bao.Fail(err)
+	if r.OnlyNew && bao.Err() == nil {
+		bao.Fail(r.checkHostsAreNew(observed))
+	}
 	// Moving a name between hosts requires changing all hosts in the right order, so a partial rollout
 	// cannot do it.
 	if len(diff.ReleasingHosts) > 0 {
 		bao.Failf("run \"omen apply\" for all hosts first", "a name moves from %s to another host, which cannot be applied to only some hosts", diff.ReleasingHosts[0])
 	}
 	return observed, diff
+}
+
+func (r Rollout) checkHostsAreNew(observed *planner.Observed) error {
+	for _, name := range r.OnlyHosts {
+		if record, enrolled := observed.RecordOf(r.Fleet.Find(name)); enrolled {
+			return &HostExistsError{Name: record.Name}
+		}
+	}
+	return nil
 }
 
 // baseJoinCommand returns the join command without any host-specific arguments.
