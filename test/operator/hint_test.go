@@ -73,6 +73,14 @@ func runShell(t *testing.T, command string) *result {
 // newTerminal returns a pseudo-terminal that has text as pending input.
 func newTerminal(t *testing.T, text string) *os.File {
 	t.Helper()
+	keyboard, terminal := openTerminal(t)
+	must.Get(keyboard.WriteString(text))(t)
+	return terminal
+}
+
+// openTerminal returns both ends of a new pseudo-terminal.
+func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
+	t.Helper()
 	open := func(path string) *os.File {
 		file, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
 		must.OK(t, err)
@@ -83,10 +91,7 @@ func newTerminal(t *testing.T, text string) *os.File {
 	must.OK(t, unix.IoctlSetPointerInt(int(ptmx.Fd()), unix.TIOCSPTLCK, 0))
 	ptyNumber, err := unix.IoctlGetInt(int(ptmx.Fd()), unix.TIOCGPTN)
 	must.OK(t, err)
-	tty := open(fmt.Sprint("/dev/pts/", ptyNumber))
-	_, err = ptmx.WriteString(text)
-	must.OK(t, err)
-	return tty
+	return ptmx, open(fmt.Sprint("/dev/pts/", ptyNumber))
 }
 
 // TestHintsMoveTPMToNewHostName follows the hints that enrol a TPM under another host name, and

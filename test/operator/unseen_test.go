@@ -3,13 +3,23 @@
 package operator
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // The tests of this file check that a command changes only what it has shown.
@@ -63,5 +73,169 @@ func TestApproveChangesNoExistingHost(t *testing.T) {
 		if f.Read(fleettest.PKIPath+"/roles/"+name+".nginx") != nil {
 			t.Errorf("the failed approval of %s has granted a name", name)
 		}
+	}
+}
+
+// runWithPause runs omen in a terminal, calls meanwhile at its question, and then answers yes.
+func runWithPause(t *testing.T, line string, meanwhile func()) *result {
+	t.Helper()
+	keyboard, terminal := openTerminal(t)
+	cmd := exec.CommandContext(t.Context(), omenBinary, strings.Fields(line)...)
+	pipe := must.Get(cmd.StdoutPipe())(t)
+	cmd.Stdin = terminal
+	cmd.Stderr = cmd.Stdout
+	must.OK(t, cmd.Start())
+	var output strings.Builder
+	for !strings.Contains(output.String(), "[y/N]") {
+		if _, err := io.CopyN(&output, pipe, 1); err != nil {
+			t.Fatalf("omen %s has asked no question:\n%s", line, &output)
+		}
+	}
+	meanwhile()
+	must.Get(keyboard.WriteString("y\n"))(t)
+	must.Get(io.Copy(&output, pipe))(t)
+	_ = cmd.Wait() // the result has the exit code
+	return &result{t: t, command: "omen " + line, code: cmd.ProcessState.ExitCode(), stdout: output.String()}
+}
+
+const planIsStale = "changed after the plan was made"
+
+func TestEnableClearsOnlyWhatItHasShown(t *testing.T) {
+	f := newAttestedWeb(t, keylimestate.Attested)
+	const enable = "enable --no-ssh web"
+	runWithPause(t, enable, func() { runOmenLine(t, "quarantine -y web").expect(0) }).expect(1, planIsStale)
+	if _, rule := f.web.TryLogin(); rule == "" {
+		t.Error("the quarantine is lifted")
+	}
+
+	runWithPause(t, enable, f.violate).expect(1, planIsStale)
+	f.wantViolation(true)
+
+	runWithPause(t, enable, func() { // routine polls and refused logins do not count
+		f.violate()
+		f.web.TryLogin()
+	}).expect(0)
+	f.wantViolation(false)
+}
+
+func TestHostCannotDelayItsQuarantineOrRemoval(t *testing.T) {
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
+	for _, command := range []string{"quarantine", "remove"} {
+		h := f.Enrol(command, "nginx", "www.test")
+		runWithPause(t, command+" "+h.Name, func() { h.Login() }).expect(0) // the login creates an identity, which a new plan would list
+		if _, rule := h.TryLogin(); rule == "" {
+			t.Errorf("the host can log in after omen %s", command)
+		}
+	}
+}
+
+// pausingHost stands in for SSH, and calls meanwhile during the join.
+type pausingHost struct {
+	rollout.AgentRunner
+	id        attest.TPMID
+	meanwhile func()
+}
+
+func (*pausingHost) User(context.Context, string) string                         { return "root" }
+func (*pausingHost) Disconnect(context.Context, *fleet.Host)                     {}
+func (*pausingHost) Report(context.Context, *fleet.Host) error                   { return nil }
+func (*pausingHost) StartAgent(context.Context, *fleet.Host) (bool, error)       { return false, nil }
+func (*pausingHost) JoinedDocument(context.Context, *fleet.Host) ([]byte, error) { return nil, nil }
+
+func (h *pausingHost) Identify(context.Context, *fleet.Host) (*remote.Identity, error) {
+	return &remote.Identity{TPM: h.id}, nil
+}
+
+func (h *pausingHost) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
+	h.meanwhile()
+	return nil, true, nil
+}
+
+// applyWithPause does what "omen apply HOST" does, and returns the host's error as text.
+func applyWithPause(t *testing.T, file string, h *fleettest.Host, meanwhile func()) string {
+	t.Helper()
+	hosts := []string{h.Name}
+	var hostErr error
+	p, _ := rollout.Apply(openbao.Open(t.Context()), rollout.Rollout{
+		Fleet: must.Get(fleet.Parse(file, must.Get(os.ReadFile(file))(t)))(t), OnlyHosts: hosts, Options: planner.Options{NamedHosts: hosts},
+		Runner: &pausingHost{id: h.ID, meanwhile: meanwhile}, OnResult: func(r *rollout.Result) { hostErr = r.Err },
+	})
+	if err := p.Execute(); err != nil && hostErr == nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprint(hostErr)
+}
+
+func TestApplyClearsOnlyViolationThatItHasShown(t *testing.T) {
+	f := newAttestedWeb(t, keylimestate.GivenUp)
+	if got := applyWithPause(t, f.file, f.web, func() { f.poll(keylimestate.Pending, false) }); got != "<nil>" {
+		t.Errorf("a routine poll has caused the error %s", got)
+	}
+
+	f.poll(keylimestate.GivenUp, false)
+	if got := applyWithPause(t, f.file, f.web, f.violate); !strings.Contains(got, "so it was not cleared") {
+		t.Errorf("got the error %s", got)
+	}
+	f.wantViolation(true)
+
+	applyWithPause(t, f.file, f.web, f.violate) // this plan shows the violation, which the host still has
+	f.wantViolation(false)
+}
+
+func TestApplyKeepsEditOfPolicyDuringJoin(t *testing.T) {
+	f := server.NewFleet(t)
+	web := f.NewHost("web")
+	document := f.StoreJoinDocument()
+	table := fmt.Sprintf("[host.web]\ntpm = %q\nssh = \"web.test\"\nnginx = \"web.test\"\n", web.ID)
+	runOmenLine(t, "apply -y --no-ssh -f "+writeFleetFile(t, table)).expect(0)
+	reportServed(f, "web", document, "nginx", web.Renew(fleettest.PKIPath, "web.nginx", "web.test"))
+
+	const path = "sys/policies/acl/omen-host-web"
+	const rule = `path "kv/data/payroll" { capabilities = ["read"] }`
+	text := func() string { return fmt.Sprint(f.Read(path)["policy"]) }
+	withdraw := func() { f.Write(path, map[string]any{"policy": strings.Replace(text(), rule, "", 1)}) }
+	const newService = "redis = \"cache.test\"\n" // its join has to be confirmed in the policy
+	for _, tc := range []struct{ added, wantErr string }{{"", "<nil>"}, {newService, "was edited after the plan"}} {
+		f.Write(path, map[string]any{"policy": text() + "\n" + rule + "\n"})
+		if got := applyWithPause(t, writeFleetFile(t, table+tc.added), web, withdraw); !strings.Contains(got, tc.wantErr) {
+			t.Errorf("got the error %s, want %s", got, tc.wantErr)
+		}
+		if strings.Contains(text(), "payroll") {
+			t.Error("the withdrawn rule is back")
+		}
+	}
+	if got := applyWithPause(t, writeFleetFile(t, table+newService), web, func() {}); got != "<nil>" {
+		t.Errorf("the next apply fails: %s", got)
+	}
+}
+
+func TestRotationKeepsCAThatCameIntoUse(t *testing.T) {
+	f := newInitializedFleet(t, "")
+	old := fmt.Sprint(f.Read("pki_int/config/issuers")["default"])
+	runOmenLine(t, "ca replace -y").expect(10)
+	runOmenLine(t, "ca replace -y").expect(10)
+	runWithPause(t, "ca replace", func() {
+		f.Write("pki_int/roles/nas", map[string]any{"allow_any_name": true, "key_type": "ec", "issuer_ref": old})
+	}).expect(1, planIsStale)
+	if !strings.Contains(fmt.Sprint(f.List("pki_int/issuers")), old) {
+		t.Error("a CA that a role uses is deleted")
+	}
+}
+
+func TestInitKeepsDocumentOfRotation(t *testing.T) {
+	f := server.NewFleet(t)
+	f.Delete("sys/mounts/" + fleettest.PKIPath)
+	f.Delete("sys/mounts/" + fleettest.ClientsPKIPath)
+	runOmenLine(t, "init -y --address "+os.Getenv("BAO_ADDR")).expect(0)
+	document := openbao.Open(t.Context()).Fleet().Document
+	document.KeylimeClients = nil // omen init adds that CA by itself on a machine with Keylime
+	digest := f.Write(fleettest.AuthPath+"/join-document", map[string]any{"document": string(must.Get(document.Encode())(t))})["sha256"]
+	f.Write(fleettest.AuthPath+"/fleet", map[string]any{"revision": f.Read(fleettest.AuthPath + "/fleet")["revision"], "join_document": digest})
+
+	runWithPause(t, "init --keylime", func() { runOmenLine(t, "ca replace -y").expect(10) }).expect(1, planIsStale)
+	runOmenLine(t, "init --keylime -y").expect(0, "publish the join document")
+	if roots := openbao.Open(t.Context()).Fleet().PKI.Roots(); len(roots) != 2 {
+		t.Errorf("the join document has %d roots", len(roots))
 	}
 }

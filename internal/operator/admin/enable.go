@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -25,6 +26,10 @@ import (
 // active host only if args has the host's name.
 func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string) {
 	p = &plan.Plan{Bao: bao, ContinueOnError: true}
+	p.Recheck = func(bao *openbao.Client) *plan.Plan {
+		current, _ := Enable(bao, args...)
+		return current
+	}
 	names := snapshot.ExpandPatterns(bao, args)
 	violations := openViolations(p)
 	found := false
@@ -33,6 +38,7 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 		child := bao.Child()
 		if h := child.Host(name); h.IsBlocked() {
 			p.Warnf("%s. Enable it only if you trust the machine again", describeBlock(h))
+			p.Basis = append(p.Basis, describeBlock(h))
 			blocked = append(blocked, name)
 		} else if !slices.Contains(args, name) {
 			if err := child.Err(); err != nil {
@@ -47,8 +53,9 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 		}
 		found = true
 		step.DependsOn = identities
-		if reason, ok := violations[name]; ok {
-			step.Description += fmt.Sprintf(", and clear its Keylime violation %q", reason)
+		if violation := violations[name]; violation != nil {
+			step.Description += fmt.Sprintf(", and clear its Keylime violation %q", violation.Reason)
+			p.Basis = append(p.Basis, termsafe.Time(violation.At))
 		}
 	}
 	if !found {
@@ -67,8 +74,8 @@ func describeBlock(h openbao.Host) string {
 	return fmt.Sprintf("%s was %s at %s by %s (%s)", h.Name, h.State, termsafe.Time(change.At), change.By, reason)
 }
 
-// openViolations returns the reason for each host's violation. It adds a note if it cannot read them.
-func openViolations(p *plan.Plan) map[string]string {
+// openViolations returns the violation of each host that has one. It adds a note if it cannot read them.
+func openViolations(p *plan.Plan) map[string]*keylimestate.Violation {
 	child := p.Bao.Child()
 	records := child.Keylime()
 	if child.Err() != nil {
@@ -77,13 +84,11 @@ func openViolations(p *plan.Plan) map[string]string {
 	if records == nil {
 		return nil
 	}
-	reasons := map[string]string{}
+	violations := map[string]*keylimestate.Violation{}
 	for _, h := range records.Hosts {
-		if violation := h.OpenViolation(); violation != nil {
-			reasons[h.Name] = violation.Reason
-		}
+		violations[h.Name] = h.OpenViolation()
 	}
-	return reasons
+	return violations
 }
 
 // WarnAboutMissingConditions warns about each named host for which OpenBao does not enforce the file's

@@ -21,3 +21,16 @@ func (c *Client) Keylime() *keylimestate.Fleet {
 	}
 	return fleet
 }
+
+// KeylimeRecord reads the Keylime record of one host. It returns the zero record if there is none.
+func (c *Client) KeylimeRecord(host string) keylimestate.Record {
+	// The plugin has no route for one record, so start a page right before the host's name.
+	last := len(host) - 1
+	after := host[:last] + string(host[last]-1) + "~"
+	path := keylimestate.Path(c.AuthPath)
+	page := decode[keylimestate.Fleet](c, path, c.get("read", path, url.Values{"after": {after}}).Data)
+	if len(page.Hosts) == 0 || page.Hosts[0].Name != host {
+		return keylimestate.Record{}
+	}
+	return page.Hosts[0].Record
+}

@@ -36,6 +36,12 @@ type Plan struct {
 	Replan          func(*openbao.Client) *Plan `json:"-"` // rebuilds the plan; if set, Execute waits for the lock
 	ContinueOnError bool                        `json:"-"` // a failed step does not stop later steps
 
+	// Recheck rebuilds the plan just before its steps run, which they do only if nothing has changed. A plan
+	// that blocks or revokes must not set it, because a hostile host could then delay that plan.
+	Recheck func(*openbao.Client) *Plan `json:"-"`
+	// Basis lists the facts that the operator confirms, and that the commands do not show.
+	Basis []string `json:"-"`
+
 	HasDeferredSteps bool `json:"-"` // a step plans the remaining work, and sets FollowUp
 }
 
@@ -81,10 +87,10 @@ func (p *Plan) Execute() error {
 	case p.Err() != nil || len(p.Steps) == 0:
 		return p.Err()
 	case p.Lock == nil:
-		return p.RunSteps(p.Bao)
+		return p.runIfUnchanged(p.Bao, p.Recheck)
 	}
 	ttl := cmp.Or(p.LockTTL, time.Minute)
-	err := p.Bao.RunLocked(p.Lock.Revision, ttl, p.RunSteps)
+	err := p.Bao.RunLocked(p.Lock.Revision, ttl, func(bao *openbao.Client) error { return p.runIfUnchanged(bao, p.Recheck) })
 	notified := false
 	for p.Replan != nil && errors.As(err, new(openbao.LockContentionError)) {
 		lock := cmp.Or(p.Bao.FleetLock(), p.Lock)
@@ -97,15 +103,18 @@ func (p *Plan) Execute() error {
 		}
 		// The wait has ended because the lock is free or because the client has failed. In the
 		// second case, this call returns the client's error.
-		err = p.Bao.RunLocked(lock.Revision, ttl, p.runIfUnchanged)
+		err = p.Bao.RunLocked(lock.Revision, ttl, func(bao *openbao.Client) error { return p.runIfUnchanged(bao, p.Replan) })
 	}
 	return err
 }
 
-// runIfUnchanged rebuilds the plan, and runs the steps only if they are the same as those that the
-// operator has confirmed.
-func (p *Plan) runIfUnchanged(bao *openbao.Client) error {
-	CheckUnchanged(bao, p.Commands(), p.Replan(bao).Commands())
+// runIfUnchanged runs the steps, unless rebuild returns another plan than the operator has confirmed.
+// rebuild may be nil.
+func (p *Plan) runIfUnchanged(bao *openbao.Client, rebuild func(*openbao.Client) *Plan) error {
+	if rebuild != nil {
+		current := rebuild(bao)
+		CheckUnchanged(bao, append(p.Commands(), p.Basis...), append(current.Commands(), current.Basis...))
+	}
 	return p.RunSteps(bao)
 }
 

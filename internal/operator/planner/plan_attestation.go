@@ -152,6 +152,7 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 	if desired.Reset && stored.ProvenViolation() != nil {
 		p.diff.ClearedViolations = append(p.diff.ClearedViolations, p.host.Name)
 	}
+	step.Resets = desired.Reset
 	step.Requests = []openbao.Change{openbao.Write(keylimestate.SettingsPath(p.observed.AuthPath, p.nameDuring(step.Phase)), openbao.Fields{
 		"policy": desired.Policy, "address": desired.Address, "reset": desired.Reset, "replace_policy": desired.ReplacePolicy,
 	})}

@@ -49,7 +49,9 @@ func (p *hostPlanner) planPolicy(v visit, roles *rolePlan, grants grantPlan) {
 	if !v.joins {
 		return
 	}
-	p.addStep(Confirm, "", p.writePolicy(roles, policy.complete))
+	if p.hasJoiningMarker(v) {
+		p.addStep(Confirm, "", p.writePolicy(roles, policy.complete))
+	}
 	final := withoutRules(policy.complete, pkiRoleRules(roles.replacedPaths...))
 	if p.options.Prune {
 		final = p.withoutEarlierMounts(final)
@@ -72,7 +74,7 @@ func (p *hostPlanner) planPolicyWrite(v visit, roles *rolePlan, policy renderedP
 	}
 	unordered := strings.Replace(stored, orderMarker, "", 1)
 	marker := ""
-	if strings.HasPrefix(unordered, joiningMarker) || p.startsJoin(v) {
+	if p.hasJoiningMarker(v) {
 		marker = joiningMarker
 	}
 	write := p.writePolicy(roles, marker+policy.complete)
@@ -94,6 +96,12 @@ func (p *hostPlanner) planPolicyWrite(v visit, roles *rolePlan, policy renderedP
 		return p.addStep(Grant, "update the host's policy", write)
 	}
 	return p.addStep(Grant, "")
+}
+
+// hasJoiningMarker reports whether the host's policy has [joiningMarker] after the phase Grant.
+func (p *hostPlanner) hasJoiningMarker(v visit) bool {
+	stored := strings.Replace(p.observed.Policies[p.host.Name], orderMarker, "", 1)
+	return strings.HasPrefix(stored, joiningMarker) || p.startsJoin(v)
 }
 
 // startsJoin reports whether the host needs a join that a later apply must repeat if it fails.

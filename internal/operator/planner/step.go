@@ -74,6 +74,8 @@ type Step struct {
 	Effects []string
 	// IfNotDone states what else it means for the fleet if the step fails or is skipped. It is rarely set.
 	IfNotDone string
+	// Resets is true if the requests clear any Keylime violation that the host has by then.
+	Resets bool
 
 	lines []line // what the plan prints
 }

@@ -122,6 +122,7 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 		}
 	}
 	confirmedViolations := diff.ClearedViolations
+	confirmedKeylime := observed.Keylime
 	step.Action = func(bao *openbao.Client) error {
 		// Compare again under the lock, because changes made with the bao CLI do not take the lock.
 		observed, diff := r.compare(bao, snapshot.PlanQuery{
@@ -132,7 +133,7 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 		if unseen := lists.Subtract(diff.ClearedViolations, confirmedViolations...); len(unseen) > 0 {
 			bao.Failf(`review the violation with "omen status"`, "Keylime has reported a violation on %s after the plan was made, so nothing was done", strings.Join(unseen, ", "))
 		}
-		return (&applier{Rollout: r, observed: observed}).run(bao, diff)
+		return (&applier{Rollout: r, observed: observed, confirmedKeylime: confirmedKeylime}).run(bao, diff)
 	}
 	return p
 }

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 )
@@ -26,6 +27,10 @@ type applier struct {
 	observed    *planner.Observed
 	joinCommand []string // join command without host-specific arguments
 
+	confirmedKeylime *keylimestatus.Attestations // the records from which the confirmed plan was made
+	migrations       map[string][]openbao.Change // the requests of the plan's migrations, keyed by path
+	usesSSH          bool                        // whether the plan connects to any host
+
 	finishedHosts, totalHosts int
 	results                   map[string]*Result      // keyed by host name
 	bannedTPMs                map[attest.TPMID]string // host name for each TPM that this rollout has replaced
@@ -37,8 +42,15 @@ type applier struct {
 }
 
 func (a *applier) run(bao *openbao.Client, diff *planner.Diff) error {
-	if len(diff.SSHHosts()) > 0 {
+	a.usesSSH = len(diff.SSHHosts()) > 0
+	if a.usesSSH {
 		a.joinCommand = a.baseJoinCommand(bao)
+	}
+	a.migrations = map[string][]openbao.Change{}
+	for _, m := range diff.Migrations {
+		for _, change := range m.Requests {
+			a.migrations[change.Path] = append(a.migrations[change.Path], change)
+		}
 	}
 	if err := bao.Err(); err != nil {
 		return err

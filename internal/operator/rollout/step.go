@@ -58,6 +58,9 @@ func (a *applier) runStep(bao *openbao.Client, d *planner.HostDiff, step *planne
 	left := step.Requests
 	err := a.runAction(bao, d, step.Action, r)
 	if err == nil {
+		err = a.checkUnchanged(bao, d, step)
+	}
+	if err == nil {
 		left, err = plan.ApplyAll(bao, step.Requests...)
 	}
 	r.attempts[step] = attempt{left: left, err: err}

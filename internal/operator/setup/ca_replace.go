@@ -87,6 +87,9 @@ func ReplaceCA(bao *openbao.Client, opts RotationOptions) *Rotation {
 	if len(r.Steps) > 0 {
 		r.noteOtherClients()
 	}
+	if r.Stage == StageDelete { // the lock does not keep other clients from using an old CA
+		r.Recheck = func(bao *openbao.Client) *plan.Plan { return ReplaceCA(bao, opts).Plan }
+	}
 	r.markRestrictedHosts()
 	return r
 }

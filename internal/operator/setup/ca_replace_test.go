@@ -255,17 +255,17 @@ func TestRotationCrossSignsOnlyItsOwnRoot(t *testing.T) {
 
 func TestRotationStopsIfCADisappears(t *testing.T) {
 	for name, tc := range map[string]struct {
-		stage             func(*rotationFixture)
-		deleted, unwanted string
+		stage                      func(*rotationFixture)
+		deleted, unwanted, wantErr string
 	}{
-		"old root":         {publishNextRoot, "pki_root/root", "pki_"},
-		"new root":         {publishNextRoot, "pki_root/next", "pki_"},
-		"new intermediate": {publishNextRoot, "pki_int/next-signer", "PATCH"},
+		"old root":         {publishNextRoot, "pki_root/root", "pki_", "has disappeared"},
+		"new root":         {publishNextRoot, "pki_root/next", "pki_", "has disappeared"},
+		"new intermediate": {publishNextRoot, "pki_int/next-signer", "PATCH", "has disappeared"},
 		"new root in the last stage": {func(f *rotationFixture) {
 			announceNextRoot(f)
 			switchIssuers(f)
 			delete(f.issuers, "pki_int/next")
-		}, "pki_root/next", "join-document"},
+		}, "pki_root/next", "pki_", "has been deleted"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &rotationFixture{fixture: newFixture(t)}
@@ -274,7 +274,7 @@ func TestRotationStopsIfCADisappears(t *testing.T) {
 			r := ReplaceCA(f.Client, f.opts)
 			delete(f.issuers, tc.deleted)
 			f.serve()
-			baostub.CheckText(t, fmt.Sprint(r.Execute()), "has disappeared", "")
+			baostub.CheckText(t, fmt.Sprint(r.Execute()), tc.wantErr, "")
 			baostub.CheckText(t, f.Written(), "", tc.unwanted)
 		})
 	}

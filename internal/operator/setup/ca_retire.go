@@ -169,5 +169,6 @@ func (a *authority) retiredKeys(bao *openbao.Client) (paths []string) {
 			}
 		}
 	}
+	slices.Sort(paths) // the plan is compared with a second plan
 	return paths
 }

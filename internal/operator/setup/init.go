@@ -58,6 +58,7 @@ type initializer struct {
 	pluginName     string                         // name of the plugin in OpenBao's catalog
 	isMounted      bool                           // whether the auth method exists already
 	current        joindoc.Document               // current join document; zero if there is none
+	currentDigest  string                         // of current; "" if there is none
 	desired        joindoc.Document               // new join document, without the roots still to be created
 	listenerChains [][]*x509.Certificate          // certificate chains that OpenBao presents to hosts
 	mounts         openbao.Mounts                 // mounted secrets engines

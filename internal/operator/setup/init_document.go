@@ -60,6 +60,10 @@ func (i *initializer) storeDocument(bao *openbao.Client) error {
 		}
 		return errors.New("the plugin is older than omen and does not support join documents")
 	}
+	// The revision guards only the time from here on.
+	if bao.Fleet().Digest != i.currentDigest {
+		bao.Failf("run the same command again", "the join document was changed after the plan was made, so it was not replaced")
+	}
 	bao.Apply(openbao.Write(bao.AuthPath+"/join-document", openbao.Fields{"document": string(text)}))
 	bao.Apply(openbao.Write(bao.AuthPath+"/fleet", openbao.Fields{"revision": lock.Revision, "join_document": joindoc.Digest(text)}))
 	return bao.Err()

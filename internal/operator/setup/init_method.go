@@ -72,7 +72,9 @@ func (i *initializer) planAuthMethod() {
 		i.deferRemainingSteps()
 		return
 	}
-	i.current = i.Bao.Fleet().Document
+	published := i.Bao.Fleet()
+	i.current = published.Document
+	i.currentDigest = published.Digest
 }
 
 // planPlugin plans to upgrade the plugin of an existing mount. If there is no newer version, it
