@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -131,4 +132,26 @@ func TestSecondVerifierEndsReporting(t *testing.T) {
 	f.file = writeFleetFile(t, strings.Replace(f.hosts, `attest = "base"`, second, 1))
 	f.omen("apply -y").expect(0, "stop reporting Keylime's attestation states")
 	runOmenLine(t, "host node").expect(0, "unless the fleet has several verifiers")
+}
+
+// A host without Keylime does not install the root of Keylime's clients, so its report lacks that root.
+func TestAddingTenantIsNoRestore(t *testing.T) {
+	f := server.NewFleet(t)
+	web := f.NewHost("web")
+	r := report.Report{Version: "v0.3.0", Document: f.StoreJoinDocument()}
+	r.Roots = []string{report.Digest(openbao.Open(t.Context()).Fleet().PKI.Roots()[0].Raw)}
+	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.test\"\ntenant = \"web.test\"\n", web.ID))
+	runOmenLine(t, "apply -y -f "+file).expect(0)
+	r.Certificates = []report.Certificate{{Name: "nginx", Serial: web.Renew(fleettest.PKIPath, "web.nginx", "web.test"), State: report.Served}}
+	web.SendReport(r)
+	for command, code := range map[string]int{"apply -y": 0, "status": 10} {
+		got := runOmenLine(t, command+" -f "+file)
+		got.expect(code, "is not trusted yet|does not trust the root")
+		got.expectAbsent("restored")
+	}
+
+	r.Certificates = append(r.Certificates, report.Certificate{Name: "tenant", Serial: web.Renew(fleettest.ClientsPKIPath, "web.tenant", "web.test"), State: report.NotAsked})
+	web.SendReport(r)
+	runOmenLine(t, "apply -y -f "+file).expect(1, "has retired the root")
+	runOmenLine(t, "status -f "+file).expect(10, "has retired the root")
 }

@@ -49,14 +49,14 @@ func (c *checker) checkIssuers() {
 		// The fleet no longer uses this mount, so the current join document lists no roots for it.
 		if published[mount] == nil {
 			roots := joindoc.Mount{Path: mount, Root: string(issuer.EncodeCertificates(lists.Filter(chain, x509util.IsSelfSignedCA)))}
-			c.rootChecks[mount] = planner.NewRootCheck(roots, chain, c.current.Digest, c.KnownRoots)
+			c.rootChecks[mount] = planner.NewRootCheck(*c.current, roots, chain, c.KnownRoots)
 			continue
 		}
 		if len(published[mount].RootsForChain(chain)) == 0 {
 			c.addGlobalFinding(Problem, StepSign, hostsByMount[mount], "The default issuer of %s does not chain to a root that hosts trust.", mount).
 				withHint(capitalize(setup.RootMismatchHint(mount)))
 		}
-		c.rootChecks[mount] = planner.NewRootCheck(*published[mount], chain, c.current.Digest, c.KnownRoots)
+		c.rootChecks[mount] = planner.NewRootCheck(*c.current, *published[mount], chain, c.KnownRoots)
 	}
 	c.checkForeignRoots()
 }

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -43,13 +44,16 @@ type RootCheck struct {
 	issuerRoots []*x509.Certificate // the listed roots to which the issuing CA chains
 	digest      string
 	knownRoots  []string
+
+	isForKeylime bool // only hosts that run Keylime install the mount's roots
 }
 
-// NewRootCheck returns the check for one mount of the join document with the given digest. chain is
-// the chain of the mount's issuing CA. knownRoots holds the fingerprints of the roots in all
-// stored join documents.
-func NewRootCheck(mount joindoc.Mount, chain []*x509.Certificate, digest string, knownRoots []string) RootCheck {
-	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsForChain(chain), digest: digest, knownRoots: knownRoots}
+// NewRootCheck returns the check for one mount, compared with the join document of f. chain is the
+// chain of the mount's issuing CA. knownRoots holds the fingerprints of the roots in all stored join
+// documents.
+func NewRootCheck(f openbao.Fleet, mount joindoc.Mount, chain []*x509.Certificate, knownRoots []string) RootCheck {
+	isForKeylime := f.KeylimeClients != nil && mount.Path == f.KeylimeClients.Path && mount.Path != f.PKI.Path
+	return RootCheck{listedRoots: mount.Roots(), issuerRoots: mount.RootsForChain(chain), digest: f.Digest, knownRoots: knownRoots, isForKeylime: isForKeylime}
 }
 
 // Compare returns the state of the roots in a host's report. Unless the state is [RootsMatch], it
@@ -61,17 +65,28 @@ func (c RootCheck) Compare(r *report.Report) (RootState, *x509.Certificate) {
 		return RootsMatch, nil
 	}
 	missing := c.issuerRoots[len(c.issuerRoots)-1]
+	if c.isForKeylime && !hasKeylimeFiles(r) { // the join itself still refuses a root that the host has retired
+		return RootsBehind, missing
+	}
 	if r.Document == c.digest || slices.ContainsFunc(c.listedRoots, isTrusted) || len(lists.Subtract(trusted, c.knownRoots...)) > 0 {
 		return RootsAhead, missing
 	}
 	return RootsBehind, missing
 }
 
+// hasKeylimeFiles reports whether a host has installed anything for Keylime.
+func hasKeylimeFiles(r *report.Report) bool {
+	return r.HasPushAgent() || slices.ContainsFunc(r.Certificates, func(reported report.Certificate) bool {
+		cert, _ := program.CertificateByName(reported.Name)
+		return cert.Keylime && reported.Serial != ""
+	})
+}
+
 // rootChecks returns a [RootCheck] for each PKI mount of the fleet, keyed by mount path.
 func (o *Observed) rootChecks() map[string]RootCheck {
 	checks := map[string]RootCheck{}
 	for _, mount := range o.PKIMounts() {
-		checks[mount.Path] = NewRootCheck(*mount, o.CAChains[mount.Path], o.Digest, o.KnownRoots)
+		checks[mount.Path] = NewRootCheck(o.Fleet, *mount, o.CAChains[mount.Path], o.KnownRoots)
 	}
 	return checks
 }
