@@ -239,3 +239,18 @@ func TestInitKeepsDocumentOfRotation(t *testing.T) {
 		t.Errorf("the join document has %d roots", len(roots))
 	}
 }
+
+func TestRemoveEndsUnusedApproval(t *testing.T) {
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
+	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"way_in": "pending"})
+	web, other := f.NewHost("web"), f.NewHost("other")
+	for _, h := range []*fleettest.Host{web, other} {
+		runOmen(t, h.ID.Code().String(), "approve", h.Name).expect(0)
+	}
+	runOmenLine(t, "remove -y web").expect(0, "withdraw the unused approval of web")
+	if _, rule := web.TryLogin(); rule == "" {
+		t.Error("the removed machine has enrolled")
+	}
+	other.Login()
+}

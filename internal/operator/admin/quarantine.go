@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 	"sync"
 
@@ -76,8 +77,13 @@ func Remove(bao *openbao.Client, names ...string) *plan.Plan {
 	hosts := openbao.ParallelMap(names, bao.Host)
 	roles := bao.RolesOf(hosts)
 	bans := sync.OnceValue(bao.Bans)
+	var approved []string
+	bao.IfAllowed(func(bao *openbao.Client) { approved = bao.ListKeys(bao.AuthPath + "/approval") })
 	for _, h := range hosts {
 		before := len(p.Steps)
+		if slices.Contains(approved, h.Name) {
+			p.Add("withdraw the unused approval of "+h.Name, openbao.Delete(bao.AuthPath+"/approval/"+h.Name))
+		}
 		removeHost(p, h, roles[h.Name], bans)
 		if len(p.Steps) == before {
 			p.Notef("%v", snapshot.HostNotFound(h.Name))
