@@ -254,3 +254,21 @@ func TestRemoveEndsUnusedApproval(t *testing.T) {
 	}
 	other.Login()
 }
+
+func TestRotationDeletesNothingWithoutRoomForItsDocument(t *testing.T) {
+	f := newInitializedFleet(t, "")
+	runOmenLine(t, "ca replace -y").expect(10)
+	runOmenLine(t, "ca replace -y").expect(10)
+	const documents = fleettest.AuthPath + "/join-document"
+	var unused any
+	for i := len(f.List(documents)); i < 16; i++ {
+		unused = f.Write(documents, map[string]any{"document": fmt.Sprintf(`{"unused": %d}`, i)})["sha256"]
+	}
+	issuers := fmt.Sprint(f.List("pki_int/issuers"))
+	runOmenLine(t, "ca replace -y").expect(3, "too many join documents")
+	if got := fmt.Sprint(f.List("pki_int/issuers")); got != issuers {
+		t.Errorf("the issuers have changed from %s to %s", issuers, got)
+	}
+	f.Delete(fmt.Sprint(documents, "/", unused))
+	runOmenLine(t, "ca replace -y").expect(0, "The rotation is finished")
+}

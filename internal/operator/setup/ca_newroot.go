@@ -127,11 +127,7 @@ func (r *Rotation) planNewRoots(pending []*authority, permitted map[*authority][
 	if len(missing) == 0 {
 		return
 	}
-	r.Add("record the new roots in " + r.Bao.AuthPath + ", so that no other root can be cross-signed").Action = func(bao *openbao.Client) error {
-		draft := r.buildDocument(bao, (*authority).bothRootsPEM)
-		bao.Apply(openbao.Write(bao.AuthPath+"/join-document", openbao.Fields{"document": string(draft)}))
-		return bao.Err()
-	}
+	r.planDraft("record the new roots in "+r.Bao.AuthPath+", so that no other root can be cross-signed", (*authority).bothRootsPEM)
 }
 
 // planRoot adds the step that creates a new root. The expiry is given as a date, because the mount

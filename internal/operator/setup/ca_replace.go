@@ -227,6 +227,16 @@ func (a *authority) lacksNextRoot(roots []string) bool {
 	return slices.Contains(roots, x509util.Fingerprint(a.root)) && !slices.Contains(roots, x509util.Fingerprint(a.next))
 }
 
+// planDraft adds the step that stores a join document with the roots that rootsPEM returns, without
+// making it the current document.
+func (r *Rotation) planDraft(description string, rootsPEM func(*authority) string) {
+	r.Add(description).Action = func(bao *openbao.Client) error {
+		draft := r.buildDocument(bao, rootsPEM)
+		bao.Apply(openbao.Write(bao.AuthPath+"/join-document", openbao.Fields{"document": string(draft)}))
+		return bao.Err()
+	}
+}
+
 // planPublish adds the step that publishes a new join document with the roots that rootsPEM
 // returns.
 func (r *Rotation) planPublish(description string, rootsPEM func(*authority) string) {

@@ -62,6 +62,9 @@ func (r *Rotation) planDelete() {
 	if r.OldCertificates > 0 || len(r.PinnedRoles) > 0 {
 		return
 	}
+	newRootPEM := func(a *authority) string { return x509util.EncodePEM(a.nextRootIssuer().Certificate()) }
+	// OpenBao stores only a few join documents, so that must not fail once the old CAs are gone.
+	r.planDraft("store a join document that lists only the new roots", newRootPEM)
 	for _, a := range r.authorities {
 		r.planDefaultRoot(a)
 		r.planRetirement(a)
@@ -70,7 +73,7 @@ func (r *Rotation) planDelete() {
 	if len(r.opts.SkipHosts) > 0 {
 		r.Notef("a host that does not trust the new roots yet must join again. Skipped hosts: %s", strings.Join(r.opts.SkipHosts, ", "))
 	}
-	r.planPublish("publish a join document that lists only the new roots", func(a *authority) string { return x509util.EncodePEM(a.nextRootIssuer().Certificate()) })
+	r.planPublish("publish the join document that lists only the new roots", newRootPEM)
 }
 
 // oldIssuers returns the CAs in the issuing mount that belong to the old root's hierarchy.
