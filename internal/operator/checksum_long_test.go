@@ -301,3 +301,20 @@ func TestPluginDeclaredWithoutChecksumIsHealthy(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+// A server to which a snapshot was restored is in the same state.
+func TestInitReplacesLostPluginWithNewerOne(t *testing.T) {
+	f := startInitialized(t, 1)
+	node := f.Nodes[0]
+	must.OK(t, node.Stop())
+	must.OK(t, os.Remove(filepath.Join(node.PluginDir(), builtPlugins[baseVersion].FileName)))
+	must.OK(t, node.Start(t.Context()))
+	must.Get(f.WaitForLeader(t.Context(), time.Time{}))(t)
+	f.checkInitFails("the plugin is not installed on")
+
+	installPlugin(t, node, nextVersion)
+	f.checkInitSucceeds()
+	if got := openbao.Get[openbao.Mounts](f.client, "sys/auth")["tpm/"].RunningVersion; got != nextVersion {
+		t.Errorf("the mount runs the plugin %q", got)
+	}
+}

@@ -56,6 +56,7 @@ type initializer struct {
 	opts           InitOptions
 	server         ServerStatus
 	pluginName     string                         // name of the plugin in OpenBao's catalog
+	lostVersion    string                         // the mount's version, if its binary is lost and a newer plugin replaces it
 	isMounted      bool                           // whether the auth method exists already
 	current        joindoc.Document               // current join document; zero if there is none
 	currentDigest  string                         // of current; "" if there is none

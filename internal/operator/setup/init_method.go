@@ -82,6 +82,10 @@ func (i *initializer) planAuthMethod() {
 // binary, and starting the plugin on the nodes where it is not running.
 func (i *initializer) planPlugin(mount openbao.Mount, missing openbao.Nodes) {
 	version := i.mountedVersion(mount)
+	if i.canReplaceLostPlugin(mount, version, missing) {
+		i.lostVersion = version
+		i.Notef("the plugin %s is not installed, so you cannot roll back to it", version)
+	}
 	entry := i.catalogEntry(i.pluginName, version)
 	changed := i.findChangedBinary(entry)
 	current := cmp.Or(mount.RunningVersion, version)

@@ -67,6 +67,9 @@ func (i *initializer) isDeclared(p plugin) bool {
 // catalogEntry reads one version of a plugin from the catalog, and returns nil if that version is
 // not registered. If the read fails because the binary is missing, the error says on which nodes.
 func (i *initializer) catalogEntry(name, version string) *openbao.CatalogEntry {
+	if version != "" && version == i.lostVersion {
+		return nil
+	}
 	bao := i.Bao.Child()
 	entry := bao.CatalogEntry(name, version)
 	err := bao.Err()
@@ -77,6 +80,23 @@ func (i *initializer) catalogEntry(name, version string) *openbao.CatalogEntry {
 	}
 	i.Bao.Fail(err)
 	return entry
+}
+
+// canReplaceLostPlugin reports whether the mount's binary is missing, as after a restore on a new server, and a
+// newer plugin may take its place.
+//
+// Without the binary, OpenBao does not say whether its configuration declares the plugin. But a node that lacks
+// a declared file never becomes active (measured on 2.7.2). That rules a declaration out only if the nodes have
+// started without the binary, and the binary does not come from an OCI image.
+func (i *initializer) canReplaceLostPlugin(mount openbao.Mount, version string, missing openbao.Nodes) bool {
+	hasEverStarted := mount.RunningVersion != "" || !slices.ContainsFunc(missing, func(n *openbao.Node) bool { return n.Active })
+	if hasEverStarted || !isOlder(version, versionFromPath(i.localPlugin())) {
+		return false
+	}
+	bao := i.Bao.Child()
+	bao.CatalogEntry(i.pluginName, version)
+	err := bao.Err()
+	return openbao.IsBinaryMissing(err) && strings.Contains(err.Error(), pluginbinary.FilePrefix+version+":")
 }
 
 // catalog returns all entries of OpenBao's plugin catalog.

@@ -91,6 +91,30 @@ func TestInitUpgradesPluginSafely(t *testing.T) {
 	}.run(t, installNewerPlugin)
 }
 
+func TestInitReplacesLostPluginUnlessItMayBeDeclared(t *testing.T) {
+	const refused = "the plugin is not installed on"
+	lose := func(f *initFixture, file string) {
+		f.entry.Name = ""
+		f.Set(openbao.CatalogPath+"tpm", baostub.Failure{Status: http.StatusInternalServerError, Message: "error while validating the command path: lstat " + file + ": no such file"})
+	}
+	initCases{
+		"newer binary":    {installNewerPlugin, upgrades, ""},
+		"no newer binary": {nil, refused, ""},
+		"lost after the start": {func(f *initFixture) {
+			installNewerPlugin(f)
+			f.auth["tpm/"] = openbao.Mount{Type: "tpm", Version: "v0.2.0", RunningVersion: "v0.2.0"}
+		}, refused, ""},
+		"OCI image": {func(f *initFixture) {
+			installNewerPlugin(f)
+			lose(f, ".oci-cache")
+		}, refused, ""},
+	}.run(t, func(f *initFixture) {
+		f.auth["tpm/"] = openbao.Mount{Type: "tpm", Version: "v0.2.0"}
+		unloadPlugin(f)
+		lose(f, pluginbinary.FilePrefix+"v0.2.0")
+	})
+}
+
 func TestInitAcceptsLatestAsPluginVersion(t *testing.T) {
 	initCases{
 		"complete setup": {nil, noSteps, ""},
