@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log"
@@ -29,6 +30,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testtpm"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -56,6 +58,19 @@ func TestFirstInstallationWarnsAboutExistingCAFile(t *testing.T) {
 		if strings.Contains(log.String(), "will trust only Omen's CAs") != wantWarning {
 			t.Errorf("with an existing %s, the log is:\n%s", name, &log)
 		}
+	}
+}
+
+func TestDamagedRecordOfOriginalIsNamedAndRenewalRepairsIt(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.webItem()))
+	h.write("var/lib/omen-agent/web/found", "", 0o600)
+	if _, err := h.installer.Sets(); !strings.Contains(fmt.Sprint(err), "web/found is damaged") || !strings.Contains(errhint.Of(err), "omen-agent renew") {
+		t.Errorf("got %v, with the hint %q", err, errhint.Of(err))
+	}
+	must.OK(t, h.renew(h.webItem()))
+	if sets := must.Get(h.installer.Sets())(t); len(sets) != 1 {
+		t.Errorf("got the sets %v", sets)
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -205,8 +206,12 @@ func (i *Installer) Sets() (sets []Set, err error) {
 		switch {
 		case err == nil && original.At != "":
 			sets = append(sets, Set{Name: name, Folder: original.At})
-		case err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) && !errors.Is(err, syscall.ELOOP):
+		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.ELOOP):
+		case record.Unreadable(err), errors.Is(err, record.ErrNewer):
 			return nil, fmt.Errorf("%s/%s/%s: %w", state.Path(), name, record.OriginalName, err)
+		default:
+			return nil, errhint.Errorf(`while agent.toml has that certificate, "omen-agent renew" moves the file aside and renews. Then run the same command again`,
+				"%s/%s/%s is damaged: %w", state.Path(), name, record.OriginalName, err)
 		}
 	}
 	return sets, err

@@ -137,7 +137,12 @@ func testUpdate(t *testing.T, sim *tpmsim.TPM) {
 		"stopped unit": {state: "inactive", wantCalls: started, wantRole: "second"},
 		"kept stopped": {state: "inactive", prepare: keepStopped, wantRole: "second"},
 		"kept running": {prepare: keepStopped, wantCalls: started, wantRole: "second"},
-		"no renewal":   {prepare: func(f *joinFixture) { f.logins.Store(1) }, wantErr: "were undone", wantRole: "first"},
+		"damaged document": {prepare: func(f *joinFixture) {
+			f.document = must.Get(os.ReadFile(f.joinFile(documentName)))(f.t)
+			f.Command.Digest = joindoc.Digest(f.document)
+			writeFile(f.t, f.joinFile(documentName), "")
+		}, wantCalls: started, wantRole: "first"},
+		"no renewal": {prepare: func(f *joinFixture) { f.logins.Store(1) }, wantErr: "were undone", wantRole: "first"},
 		"no systemd": {prepare: func(f *joinFixture) {
 			keepStopped(f)
 			removeSystemd(f)

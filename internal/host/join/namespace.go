@@ -13,7 +13,7 @@ func (j *Join) checkNamespace(h *hostState, next *joindoc.Document) error {
 	if h.stage != stageJoined || j.Force {
 		return nil
 	}
-	// If the saved document is damaged, makePlan refuses every change of the fleet's settings.
+	// makePlan has replaced a damaged document only if agent.toml is for the same namespace.
 	if current, err := joindoc.Parse(h.document); err == nil && !joindoc.SameNamespace(current.Namespace, next.Namespace) {
 		return errhint.Errorf("use the join command of this host's own fleet. Only if you mean to move this host to the other fleet, add --force to the join command",
 			"this host has joined %s, but the join command is for %s", joindoc.DescribeNamespace(current.Namespace), joindoc.DescribeNamespace(next.Namespace))

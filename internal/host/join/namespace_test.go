@@ -25,5 +25,5 @@ func TestJoinedHostChangesNamespaceOnlyWithForce(t *testing.T) {
 	j.Force = false
 	h.document = []byte("{")
 	_, err = j.makePlan(t.Context(), h)
-	wantError(t, err, "already connects")
+	wantError(t, err, "document.json is damaged")
 }

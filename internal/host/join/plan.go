@@ -75,6 +75,9 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	if err != nil {
 		return nil, errhint.Errorf("upgrade omen-agent to the same version as the operator's omen command", "%w", err)
 	}
+	if err := j.replaceDamagedDocument(h, document, rawDocument); err != nil {
+		return nil, err
+	}
 	if err := j.checkNamespace(h, document); err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func TestPlanRejectsUnsafeChanges(t *testing.T) {
 		"saved document is damaged": {func() {
 			offerRole()
 			h.document = []byte("{")
-		}, "already connects"},
+		}, "document.json is damaged"},
 		"profile file differs": {func() {
 			writeFile(t, config.ProfileFile(h.configPath(), "nginx"), "key = 'file'")
 			j.Settings = must.Get(settings.Parse("profile.nginx.key = 'auto'"))(t)
