@@ -71,7 +71,7 @@ func (c *approveCommand) checkHost(s *session) (*fleet.Fleet, error) {
 	case usesNoFile:
 		return nil, attest.CheckHostName(c.Host)
 	}
-	return nil, errhint.Errorf("add the host and its certificate names to the file, then run this command again", "%s is not in %s", c.Host, c.File)
+	return nil, errhint.Errorf(fleet.ShortNameHint(c.Host, "add the host and its certificate names to the file, then run this command again"), "%s is not in %s", c.Host, c.File)
 }
 
 // isDisplayedCode reports whether text is an approval code with its dashes. Plain hex digits may be a name.

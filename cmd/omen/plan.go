@@ -123,7 +123,7 @@ func checkHostsListed(file *fleet.Fleet, names []string) error {
 		case strings.HasSuffix(name, ".deb"), strings.HasSuffix(name, ".rpm"):
 			return errhint.Errorf("give each file its own flag: omen apply --package FILE --package FILE", "%w: %s is a package, not a host", errUsage, name)
 		default:
-			return errhint.Errorf("use the names of the [host.NAME] tables in the fleet file", "%w: %s is not in %s", errUsage, name, file.File)
+			return errhint.Errorf(fleet.ShortNameHint(name, "use the names of the [host.NAME] tables in the fleet file"), "%w: %s is not in %s", errUsage, name, file.File)
 		}
 	}
 	return nil

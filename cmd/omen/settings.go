@@ -5,6 +5,7 @@ package main
 import (
 	"io"
 
+	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -27,7 +28,7 @@ func (c *settingsCommand) Run(s *session) error {
 	}
 	h := file.Find(c.Name)
 	if h == nil {
-		return errhint.Errorf("use the name of a [host.NAME] table", "%w: %s is not in %s", errUsage, c.Name, c.File)
+		return errhint.Errorf(fleet.ShortNameHint(c.Name, "use the name of a [host.NAME] table"), "%w: %s is not in %s", errUsage, c.Name, c.File)
 	}
 	if s.cli.Output == "json" {
 		return showResult(s, map[string]string{"settings": h.Settings.String(), "digest": h.Settings.Digest()}, nil)

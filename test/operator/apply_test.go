@@ -126,3 +126,12 @@ func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 		t.Error("omen plan sends more than two requests per host")
 	}
 }
+
+func TestErrorForFullNameGivesShortName(t *testing.T) {
+	server.NewFleet(t).StoreJoinDocument()
+	t.Chdir(filepath.Dir(writeFleetFile(t, "[host.\"web5.example.test\"]\nnginx = \"web5.example.test\"\n")))
+	for command, code := range map[string]int{"apply": 2, "renew": 2, "settings": 2, "approve": 1, "host": 1, "quarantine -y": 1} {
+		runOmenLine(t, command+" web5.example.test").expect(code, `short name, which would be web5\n`)
+	}
+	runOmenLine(t, "validate -f "+writeFleetFile(t, "[host.\"192.0.2.5\"]\n")).expect(2, `set address = "192.0.2.5"`)
+}

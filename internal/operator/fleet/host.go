@@ -27,14 +27,33 @@ const (
 // bootMonitor is the documented spelling of [BootWatch].
 const bootMonitor = "monitor"
 
+// ShortName returns the first label of a DNS name, which is the name of that host. It returns anything else
+// unchanged.
+func ShortName(name string) string {
+	if dnsName, problem := NormalizeName(name); problem != "" || dnsName != name || IsIPAddress(name) {
+		return name
+	}
+	label, _, _ := strings.Cut(name, ".")
+	return label
+}
+
+// ShortNameHint returns the hint for a full name that stands where a host's name belongs, or else otherwise.
+// Commands do not accept a full name, because a name from another domain would select the wrong host.
+func ShortNameHint(name, otherwise string) string {
+	if short := ShortName(name); short != name && attest.CheckHostName(short) == nil {
+		return "commands take a host's short name, which would be " + short
+	}
+	return otherwise
+}
+
 // parseHost parses one host table. The host's own settings override those of its group, which
 // override the defaults.
 func (p *parser) parseHost(name string, v value, defaults map[string]value) *Host {
 	h := &Host{Name: name, TTL: defaultTTL, SSH: SSHTarget{User: "root", Host: name}, values: map[string]value{"": v}}
-	if dnsName, problem := NormalizeName(name); problem == "" && dnsName == name && !IsIPAddress(name) {
-		h.Name, _, _ = strings.Cut(name, ".")
-	}
-	if attest.CheckHostName(h.Name) != nil {
+	h.Name = ShortName(name)
+	if IsIPAddress(name) {
+		p.Add(v.line(), fmt.Sprintf("give the table a name such as web3, and set address = %q in it", name), "%q is not a host name", name)
+	} else if attest.CheckHostName(h.Name) != nil {
 		p.Add(v.line(), "use 1 to 63 characters of a-z, 0-9 and -, such as web3. List DNS names under the host's profiles", "%q is not a host name", name)
 	}
 	table, ok := v.asTable()

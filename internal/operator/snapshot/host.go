@@ -32,7 +32,11 @@ type Host struct {
 
 // HostNotFound returns the error for names that match no host.
 func HostNotFound(names ...string) error {
-	return errhint.Errorf(`run "omen hosts" to list the hosts`, "host %s does not exist", strings.Join(names, ", "))
+	hint := `run "omen hosts" to list the hosts`
+	for _, name := range names {
+		hint = fleet.ShortNameHint(name, hint)
+	}
+	return errhint.Errorf(hint, "host %s does not exist", strings.Join(names, ", "))
 }
 
 // ExpandPatterns replaces each glob pattern in args with the names of the matching hosts. As in a
