@@ -207,30 +207,22 @@ func (f *fixture) newAgentItem() install.Item {
 
 // renewResult is the result of fixture.renew.
 type renewResult struct {
-	err         error         // error from Install, Reload or Probe
-	rollbackErr error         // error from RollBack, if it was called
-	elapsed     time.Duration // duration of Reload and Probe
+	err         error
+	rollbackErr error // equals err if the services were restarted, and the rollback has failed
+	elapsed     time.Duration
 }
 
-// renew installs the certificates, reloads and probes their services, and rolls back on failure, as
-// the agent does.
+// renew installs the certificates as omen-agent does.
 func (f *fixture) renew(items ...install.Item) renewResult {
 	f.t.Helper()
-	ctx := f.t.Context()
-	change, err := f.installer.Install(ctx, items)
-	if err != nil {
-		return renewResult{err: err}
-	}
 	start := time.Now()
-	err = change.Reload(ctx)
-	if err == nil {
-		err = change.Probe(ctx)
+	deliveries, err := install.Deliver(f.t.Context(), []install.Order{{Installer: f.installer, Items: items}}, func(install.Stage) {})
+	must.OK(f.t, err)
+	d := deliveries[0]
+	result := renewResult{err: d.Err, elapsed: time.Since(start)}
+	if d.Stage != install.Installing && !d.RolledBack {
+		result.rollbackErr = d.Err
 	}
-	result := renewResult{err: err, elapsed: time.Since(start)}
-	if err != nil {
-		result.rollbackErr = change.RollBack(ctx)
-	}
-	must.OK(f.t, change.Close())
 	return result
 }
 
