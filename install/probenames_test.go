@@ -139,6 +139,16 @@ func TestVerifiedNameWithWrongCertificateIsFault(t *testing.T) {
 	}
 }
 
+func TestVerifiedNameMayMoveOnlyToCertificateOfSameCAs(t *testing.T) {
+	own, foreign := testca.New(t, "own"), testca.New(t, "foreign")
+	for ca, want := range map[*testca.CA]bool{own: true, foreign: false} {
+		chain, _ := ca.Issue(t, testca.LeafOptions{Name: "www.test", Usages: testca.ServerUsage()})
+		if got := isValidFor(parseChain(t, Item{Chain: chain})[0], "www.test", probe.Target{Bundle: own.Bundle()}); got != want {
+			t.Errorf("got %t, want %t", got, want)
+		}
+	}
+}
+
 func TestEarlierWildcardCertificateIsFault(t *testing.T) {
 	if !nstest.Enter(t) {
 		return

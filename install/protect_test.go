@@ -155,6 +155,17 @@ func TestCopiesHaveNoUnsealedKey(t *testing.T) {
 	}
 }
 
+func TestUninstallKeepsFileWhoseNamesakeHasOtherContent(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.tenantItem()))
+	h.write(keylimeLiveDir+"/notes", siteContent, 0o644)
+	h.remove(keylime.CertsDir)
+	h.write(keylime.CertsDir+"/notes", "other content", 0o644)
+	h.mustUninstall(h.tenantItem())
+	h.checkContent(keylimeLiveDir+"/notes", siteContent)
+	h.checkContent(keylime.CertsDir+"/notes", "other content")
+}
+
 func TestUninstallLeavesMatchingKeyPair(t *testing.T) {
 	const certPath = webLiveDir + "web.crt"
 	for _, change := range []string{"new pair", "only a key", "certificate for the original key", "certificate for Omen's key"} {

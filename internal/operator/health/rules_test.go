@@ -43,6 +43,20 @@ func TestHealthyFleetHasNoFindings(t *testing.T) {
 	}
 }
 
+func TestInitIsNoCommandIfMountSignsUnderForeignRoot(t *testing.T) {
+	for _, isForeign := range []bool{false, true} {
+		f := newFixture(t)
+		f.LoginRoles = nil
+		if isForeign {
+			f.signer.Chain = newChain(t, "foreign")
+		}
+		r := Assess(f.Snapshot, f.file)
+		if slices.ContainsFunc(r.Findings, func(f *Finding) bool { return f.Command == "omen init" }) == isForeign {
+			t.Errorf("with a foreign root: %t, got %q", isForeign, describe(r))
+		}
+	}
+}
+
 func TestOnlyUnwantedRoleMayLackCertificate(t *testing.T) {
 	for _, tc := range []struct{ isListed, isConfigured bool }{{false, false}, {true, false}, {false, true}} {
 		f := newFixture(t)

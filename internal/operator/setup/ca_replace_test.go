@@ -383,6 +383,10 @@ func TestRotationDeletesOnlyUnusedCAs(t *testing.T) {
 				"next-spare":  openbao.Key{Name: retiredKeyPrefix + "other"},
 			})
 		}, "bao delete pki_int/key/left", "key/next"},
+		"marked key in the site's mount": {func(f *rotationFixture) {
+			f.mount("pki_int", "the site's CA")
+			f.Set("pki_int/keys", baostub.Listing{"left": openbao.Key{Name: retiredKeyPrefix + "left"}})
+		}, "delete pki_root/key/root", "key/left"},
 		"new root was deleted": {func(f *rotationFixture) {
 			delete(f.issuers, "pki_root/next")
 			delete(f.issuers, "pki_int/next")
