@@ -15,7 +15,7 @@
 // line.
 //
 // elsewhere/ is a separate module with programs that were written for the release. Its package
-// names uses every exported name, so it compiles only while the Go API stays compatible.
+// names-v0.3 uses every exported name, so it compiles only while the Go API stays compatible.
 //
 // The tests need the tools from "make setup". Run them with "go test ./test/compat". -tags long
 // adds the check of offered/, which also needs "make packages".

@@ -15,10 +15,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-// TestReleasedGoAPICompiles checks that code written against v0.1 still compiles. Each
+// TestReleasedGoAPICompiles checks that code written against a release still compiles. Each
 // compiler error points to a name that was removed or has changed its type.
 func TestReleasedGoAPICompiles(t *testing.T) {
-	if output, err := buildExternalModule(t, "./names"); err != nil {
+	if output, err := buildExternalModule(t, "./names-v0.3"); err != nil {
 		t.Errorf("%v\n%s", err, output)
 	}
 }

@@ -4,7 +4,7 @@
 // currently export. The files belong to a separate module, and compile only as long as each name
 // exists with a compatible type:
 //
-//	go run ./test/compat/record -out test/compat/elsewhere/names
+//	go run ./test/compat/record -out test/compat/elsewhere/names-v0.3
 package main
 
 import (

@@ -37,3 +37,6 @@ var _ = rival.Token{}
 
 func _(v string) { x := rival.Token{File: v}; v = *same(&v, &x.File) }
 func _(v string) { x := rival.Token{Name: v}; v = *same(&v, &x.Name) }
+
+var _ func(rival.Search, context.Context) ([]rival.Rival, error) = rival.Search.Find
+var _ func(rival.Search, context.Context) ([]rival.Token, error) = rival.Search.Tokens

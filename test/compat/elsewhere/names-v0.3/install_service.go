@@ -261,3 +261,10 @@ var _ func(service.Untouched, context.Context) error = service.Untouched.Stop
 func _(x *service.Waiter) { _ = (*func(service string, waited time.Duration))(x) }
 
 var _ func(context.Context, service.Waiter) context.Context = service.WithWaiter
+
+var _ func(*service.Told) = (*service.Told).Close
+var _ func(*service.Told) []string = (*service.Told).Environment
+var _ func(*service.Told) []string = (*service.Told).Executables
+var _ func(*service.Told) string = (*service.Told).Name
+var _ func(*service.Told, context.Context, service.Moment) (bool, error) = (*service.Told).Started
+var _ func(*service.Told, context.Context) error = (*service.Told).Stop
