@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"time"
 
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
@@ -37,7 +38,11 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 		return unverified
 	}
 	unverified.Outdated = true
-	message := fmt.Sprintf("%s still presents a previous certificate of this host, which is valid until %s", svc.address, termsafe.Time(leaf.NotAfter))
+	validity := "is valid until "
+	if time.Now().After(leaf.NotAfter) {
+		validity = "expired at "
+	}
+	message := fmt.Sprintf("%s still presents a previous certificate of this host, which %s", svc.address, validity+termsafe.Time(leaf.NotAfter))
 	conflict := svc.initialState.conflict
 	if !svc.initialState.wasStopped() || conflict != nil && conflict.unit != "" {
 		unverified.Reason = message + ": " + unverified.Reason
@@ -47,6 +52,23 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 	unverified.Reason = fmt.Sprintf("%s: %s is not running, and %s is serving the port outside of it", message, svc.controller.Name(), process)
 	unverified.Remedy = fmt.Sprintf("stop %s and start %s. If another unit runs that process, set unit in [certificate.service] (service.unit in fleet.toml) to its name", process, svc.controller.Name())
 	return unverified
+}
+
+// addExpiry adds an [x509.CertificateInvalidError] to the error of a service that presents a wrong certificate,
+// if that is an expired certificate of this host.
+func addExpiry(ctx context.Context, current snapshot, svc *managedService, probeErr error) error {
+	target := svc.probeTarget(current)
+	isOwnAndExpired := func(leaf *x509.Certificate) bool {
+		return time.Now().After(leaf.NotAfter) && isSameIdentity(leaf, target.Leaf, target.Bundle)
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	leaf, err := findPresented(ctx, svc.address, requestableNames(target.Leaf), isOwnAndExpired)
+	if err != nil || !isOwnAndExpired(leaf) {
+		return probeErr
+	}
+	expiry := x509.CertificateInvalidError{Cert: leaf, Reason: x509.Expired, Detail: "the served certificate expired at " + termsafe.Time(leaf.NotAfter)}
+	return fmt.Errorf("%w: %w", probeErr, expiry)
 }
 
 // wasInstalledEarlier reports whether omen-agent installed leaf in an earlier generation. Only the

@@ -4,6 +4,7 @@ package install
 
 import (
 	"crypto/x509"
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // How nginx responds to a name that has no server block.
@@ -146,6 +148,43 @@ func TestVerifiedNameMayMoveOnlyToCertificateOfSameCAs(t *testing.T) {
 		if got := isValidFor(parseChain(t, Item{Chain: chain})[0], "www.test", probe.Target{Bundle: own.Bundle()}); got != want {
 			t.Errorf("got %t, want %t", got, want)
 		}
+	}
+}
+
+// The hook has no effect, as for a container that mounts single files.
+func TestExpiredCertificateReturnsOnlyIfServiceStopsAnswering(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	const site = "wiki.apps.test"
+	for hook, wantRollback := range map[string]bool{"true": false, `kill "$(cat /srv/web/nginx.pid)"`: true} {
+		t.Run(hook, func(t *testing.T) {
+			s := startVirtualHosts(t, sameCertificate, site)
+			expiry := time.Now().Add(4 * time.Second)
+			short := s.newItemFor(site)
+			short.Chain, short.Key = s.ca.Issue(t, testca.LeafOptions{Name: site, Usages: testca.ServerUsage(), NotAfter: expiry})
+			must.OK(t, s.renew(short))
+			wait.For(t, time.Minute, "the expiry", func() bool { return time.Now().After(expiry) })
+
+			s.write("/srv/hook", hook)
+			s.installer.Outage = time.Second
+			next := s.newItemFor(site)
+			d := deliverItem(t, s.installer, next)
+			installed := leafSerial(t, Item{Chain: must.Get(os.ReadFile("/srv/web/omen/web.crt"))(t)})
+			if (installed != leafSerial(t, next)) != wantRollback {
+				t.Fatalf("%s is installed after %+v", installed, d)
+			}
+			if wantRollback {
+				return
+			}
+			if len(d.Doubts) != 1 || !d.Doubts[0].Outdated || !strings.Contains(d.Doubts[0].Reason, "expired at") {
+				t.Errorf("got %+v", d)
+			}
+			finding := must.Get(s.installer.CheckPorts(t.Context(), []Item{s.item}))(t)[0]
+			if !errors.As(finding.Err, new(x509.CertificateInvalidError)) {
+				t.Errorf("the probe does not report the expiry: %v", finding.Err)
+			}
+		})
 	}
 }
 

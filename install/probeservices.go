@@ -135,6 +135,8 @@ func probeOnce(ctx context.Context, hs *hostState, svc *managedService) *Finding
 		// If the service is not running, an unrelated process may be using its port.
 		if aliveErr := svc.controller.Alive(ctx); aliveErr != nil {
 			finding.Err = fmt.Errorf("%w, and another process is serving at %s: %s", aliveErr, svc.address, finding.Err.Error())
+		} else {
+			finding.Err = addExpiry(ctx, hs.current, svc, finding.Err)
 		}
 	}
 	return &finding

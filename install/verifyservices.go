@@ -128,11 +128,21 @@ func (o serviceObservation) isRegression(probeErr error, readsManagedFiles bool)
 	case errors.Is(probeErr, service.ErrNotRunning):
 		return true
 	case outcome == probe.WrongCertificate:
-		return readsManagedFiles
+		return readsManagedFiles && !o.stillPresentsExpired(probeErr)
 	case outcome == probe.NotListening:
 		return !o.portClosed
 	}
 	return o.leaf != nil
+}
+
+// stillPresentsExpired reports whether the service has kept its certificate, which has expired. A rollback
+// would not help it, and would make its next restart load the expired certificate again.
+func (o serviceObservation) stillPresentsExpired(probeErr error) bool {
+	wrong, ok := errors.AsType[*probe.WrongLeafError](probeErr)
+	if !ok || o.leaf == nil {
+		return false
+	}
+	return wrong.Served == probe.Serial(o.leaf) && time.Now().After(o.leaf.NotAfter)
 }
 
 // Names of the checks of a service and its files, as they appear in [Finding.Check].

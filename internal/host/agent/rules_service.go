@@ -118,10 +118,14 @@ func (s *State) assessService(c *Certificate, f serviceFacts) {
 	case state.IsFault() && s.Restriction != "" && c.NeedsAttestation(s.Time):
 		reason = "its service has no valid certificate while this host is restricted"
 	}
+	isDownForClients := f.presentsExpired() && errors.As(f.probe.Err, new(*probe.WrongLeafError))
+	if isDownForClients { // the installed certificate is valid, so there is no alarm about its expiry
+		level = alarm.Critical
+	}
 	if c.Serial != "" {
 		c.Observed = state
 	}
-	if reason != "" && !f.settling {
+	if reason != "" && (!f.settling || isDownForClients) {
 		s.raise(kind, level, c.Name, reason)
 	}
 }

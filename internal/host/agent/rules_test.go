@@ -196,3 +196,19 @@ func TestAlarmForAnotherCertificateHasRemedy(t *testing.T) {
 		t.Errorf("got %s: %s", state, reason)
 	}
 }
+
+func TestExpiredCertificateInUseKeepsHostCritical(t *testing.T) {
+	wrongLeaf := &probe.WrongLeafError{Served: "01", Installed: "02"}
+	expired := errors.Join(wrongLeaf, x509.CertificateInvalidError{Reason: x509.Expired})
+	for _, tc := range []struct {
+		err      error
+		settling bool
+		want     alarm.Level
+	}{{wrongLeaf, false, alarm.Warning}, {wrongLeaf, true, alarm.None}, {expired, false, alarm.Critical}, {expired, true, alarm.Critical}} {
+		s := &State{Status: new(Status)}
+		s.assessService(new(Certificate), serviceFacts{probe: &install.Finding{Err: tc.err}, settling: tc.settling})
+		if s.Level != tc.want {
+			t.Errorf("%+v: got the level %s", tc, s.Level)
+		}
+	}
+}
