@@ -161,8 +161,14 @@ func addTimeoutHint(set Set, svc *managedService, err error) error {
 	case isUnit:
 		hint += otherwise + " and needs more time, raise TimeoutStartSec= of " + svc.controller.Name()
 	}
+	if probe.Classify(err) == probe.WrongCertificate {
+		hint += ". " + mountHint
+	}
 	return &errhint.Error{Err: err, Hint: hint}
 }
+
+// mountHint applies to a service that keeps its previous certificate.
+const mountHint = "A container must mount the whole directory, because a mount of a single file keeps the old file"
 
 // addLikelyCauses extends a service's error with the differences between the old and the new files
 // that could explain it: a different key owner, or a change from RSA to ECDSA.

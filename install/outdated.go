@@ -7,8 +7,11 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -46,12 +49,37 @@ func checkOutdated(ctx context.Context, hs *hostState, c *change, svc *managedSe
 	conflict := svc.initialState.conflict
 	if !svc.initialState.wasStopped() || conflict != nil && conflict.unit != "" {
 		unverified.Reason = message + ": " + unverified.Reason
+		unverified.Remedy = addOtherCause(hs, svc, leaf, unverified.Remedy)
 		return unverified
 	}
 	process := service.DescribeListener(probe.Port(svc.address))
 	unverified.Reason = fmt.Sprintf("%s: %s is not running, and %s is serving the port outside of it", message, svc.controller.Name(), process)
 	unverified.Remedy = fmt.Sprintf("stop %s and start %s. If another unit runs that process, set unit in [certificate.service] (service.unit in fleet.toml) to its name", process, svc.controller.Name())
 	return unverified
+}
+
+// addOtherCause extends the hint for a service that presents leaf instead of its new certificate.
+func addOtherCause(hs *hostState, svc *managedService, leaf *x509.Certificate, hint string) string {
+	switch {
+	case !isStored(hs, leaf) && !isLoopbackProbe(svc.address):
+		return strings.TrimSpace("the certificate may instead be that of another host with the same name, if " + svc.address +
+			" leads there. In that case, set probe to an address that only this host has\n" + hint)
+	case svc.isGeneral() && svc.initialState.wasRunning():
+		return strings.TrimSpace(hint + "\n" + mountHint)
+	}
+	return hint
+}
+
+func isLoopbackProbe(address string) bool {
+	if _, hostPort, hasScheme := strings.Cut(address, "://"); hasScheme {
+		address = hostPort
+	}
+	return keylime.IsLoopback(strings.TrimSuffix(address, ":"+strconv.Itoa(probe.Port(address))))
+}
+
+// isStored reports whether leaf is in one of the managed generations that the store still has.
+func isStored(hs *hostState, leaf *x509.Certificate) bool {
+	return hs.current.managed && hs.current.containsLeaf(leaf) || hs.lastVerified.managed && hs.lastVerified.containsLeaf(leaf)
 }
 
 // addExpiry adds an [x509.CertificateInvalidError] to the error of a service that presents a wrong certificate,
@@ -75,7 +103,7 @@ func addExpiry(ctx context.Context, current snapshot, svc *managedService, probe
 // most recent generations are stored, so it recognizes an older certificate by its common name and
 // issuer.
 func wasInstalledEarlier(hs *hostState, next snapshot, installed, leaf *x509.Certificate) bool {
-	if hs.current.managed && hs.current.containsLeaf(leaf) || hs.lastVerified.managed && hs.lastVerified.containsLeaf(leaf) {
+	if isStored(hs, leaf) {
 		return true
 	}
 	if !hs.current.managed && !hs.current.containsLeaf(leaf) {

@@ -29,10 +29,10 @@ func TestProbeTimeouts(t *testing.T) {
 
 		notListening, unresponsive, handshakeFailed, wrongCert time.Duration
 	}{
-		"a reload command":   {ActReload, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 0, 5 * m, 75 * s, 15 * s, 75 * s},
+		"a reload command":   {ActReload, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 0, 5 * m, 5 * m, 15 * s, 75 * s},
 		"a signal":           {ActReload, serviceObservation{status: running, leaf: leaf}, managedSnapshot, 0, 30 * m, 75 * s, 15 * s, 75 * s},
 		"a restart":          {ActRestart, serviceObservation{status: running, leaf: leaf}, managedSnapshot, 0, 30 * m, 75 * s, 15 * s, 75 * s},
-		"by itself":          {ActNone, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 0, 5 * m, 75 * s, 15 * s, 75 * s},
+		"by itself":          {ActNone, serviceObservation{status: unknown, leaf: leaf}, managedSnapshot, 0, 5 * m, 5 * m, 15 * s, 75 * s},
 		"it had no TLS":      {ActReload, serviceObservation{status: running}, managedSnapshot, 0, 30 * m, 2 * s, 2 * s, 75 * s},
 		"it did not listen":  {ActReload, serviceObservation{status: running, portClosed: true}, managedSnapshot, 0, 3 * s, 3 * s, 15 * s, 75 * s},
 		"stopped":            {ActRestart, serviceObservation{status: stopped}, managedSnapshot, 0, 55 * s, 75 * s, 15 * s, 75 * s},

@@ -94,6 +94,8 @@ func probeTimeouts(ctx context.Context, hs *hostState, svc *managedService) map[
 		limits[probe.NotListening], limits[probe.Unresponsive] = earlyExitWindow, earlyExitWindow
 	case svc.initialState.leaf == nil:
 		limits[probe.Unresponsive], limits[probe.HandshakeFailed] = quickProbeTimeout, quickProbeTimeout
+	case svc.initialState.status.Activity == service.Unknown: // a container's published port opens before its service
+		limits[probe.Unresponsive] = max(loadTimeout, unmonitoredListenTimeout)
 	}
 	for outcome := range limits {
 		if hs.config.Outage > 0 {
@@ -116,8 +118,26 @@ func (o serviceObservation) listenTimeout() time.Duration {
 // While it waits, it reports progress to the callback in ctx.
 func awaitProbe(ctx context.Context, svc *managedService, limits map[probe.Outcome]time.Duration, attempt func(context.Context) error) error {
 	defer service.ReportProgress(ctx, svc.controller)()
-	return probe.Await(ctx, attempt, svc.controller.Alive, limits)
+	return probe.Await(ctx, func(ctx context.Context) error {
+		err := attempt(ctx)
+		if svc.initialState.leaf != nil && errors.Is(err, probe.ErrNotTLS) {
+			return &lostTLSError{address: svc.address, err: err}
+		}
+		return err
+	}, svc.controller.Alive, limits)
 }
+
+// A lostTLSError replaces the advice of [probe.ErrNotTLS] for a port that spoke TLS before the change.
+type lostTLSError struct {
+	address string
+	err     error
+}
+
+func (e *lostTLSError) Error() string {
+	return e.address + " accepts connections, but no longer completes a TLS handshake"
+}
+
+func (e *lostTLSError) Unwrap() error { return e.err }
 
 // isRegression reports whether probeErr is a failure that the service did not have before the
 // change.
