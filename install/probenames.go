@@ -102,6 +102,10 @@ func affectsAllNames(err error) bool {
 	return probe.Classify(err) == probe.NotListening
 }
 
+// isRefusal reports whether the server has ended a handshake for the requested name. A slow server can use up
+// the timeout that all its names share, so a timeout does not count.
+func isRefusal(err error) bool { return err != nil && !affectsAllNames(err) }
+
 // isSameIdentity reports whether leaf has the common name of installed, and comes from a CA in bundle.
 func isSameIdentity(leaf, installed *x509.Certificate, bundle []byte) bool {
 	return leaf.Subject.CommonName == installed.Subject.CommonName && isIssuedBy(leaf, bundle)
@@ -176,7 +180,7 @@ func inspectNames(ctx context.Context, hs *hostState, svc *managedService, f Fin
 	if f.Err != nil {
 		return f
 	}
-	f.Warning, f.LacksIntermediate = checkEachName(ctx, hs.current, svc)
+	f.Warning, f.LacksIntermediate = checkEachName(ctx, hs.current, svc, readVerifiedNames(hs))
 	if f.hasPassed() && f.Warning == "" {
 		return f
 	}
@@ -187,10 +191,10 @@ func inspectNames(ctx context.Context, hs *hostState, svc *managedService, f Fin
 }
 
 // checkEachName returns a warning if a real name of a served certificate gets another certificate, if a
-// name gets a wrong chain, or if the server rejects the first name. None of these causes a rollback:
+// name gets a wrong chain, or if the server rejects the first or a verified name. None of these causes a rollback:
 // operators often add a name before its virtual host, and the previous certificate would get the same
 // chain. Keylime has no virtual hosts.
-func checkEachName(ctx context.Context, current snapshot, svc *managedService) (warning string, lacksIntermediate bool) {
+func checkEachName(ctx context.Context, current snapshot, svc *managedService, verified []string) (warning string, lacksIntermediate bool) {
 	target := svc.probeTarget(current)
 	if !svc.isGeneral() || target.Leaf == nil {
 		return "", false
@@ -213,7 +217,7 @@ func checkEachName(ctx context.Context, current snapshot, svc *managedService) (
 		case !slices.Contains(target.Leaf.DNSNames, name): // the server need not know an invented name
 		case probe.Classify(err) == probe.WrongCertificate:
 			wrong = append(wrong, name)
-		case err != nil && i == 0:
+		case err != nil && i == 0, isRefusal(err) && slices.Contains(verified, name):
 			return fmt.Sprintf("clients of %s get no certificate: %v", name, err), lacksIntermediate
 		}
 	}

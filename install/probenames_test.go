@@ -3,8 +3,10 @@
 package install
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
@@ -89,6 +92,7 @@ func TestProbeUsesNamesThatServerKnows(t *testing.T) {
 		"new default server":      {defaultServer: sameCertificate, newDefault: otherCertificate, before: all, after: all, wantUnverified: true, wantPort: "not checked"},
 		"first name has no site":  {defaultServer: otherCertificate, before: site, after: "new.test " + site, wantPort: "warning"},
 		"first name is rejected":  {defaultServer: noCertificate, before: site, after: "new.test " + site, wantPort: "warning"},
+		"new name is rejected":    {defaultServer: noCertificate, before: site, after: site + " new.test", wantPort: "in use"},
 		"no name has a site":      {defaultServer: otherCertificate, before: site, after: "new.test", wantUnverified: true, wantPort: "fault"},
 		"hook fails":              {defaultServer: otherCertificate, before: site, after: "new.test", hook: "false", wantRollback: true, wantPort: "in use"},
 		"wildcard is not loaded":  {defaultServer: otherCertificate, before: site, after: all, hook: "true", wantRollback: true, wantPort: "in use"},
@@ -119,17 +123,19 @@ func TestProbeUsesNamesThatServerKnows(t *testing.T) {
 	}
 }
 
-func TestVerifiedNameWithWrongCertificateIsFault(t *testing.T) {
+func TestVerifiedNameWithoutItsCertificateIsFault(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	for _, names := range []string{"*.apps.test", "www.test wiki.apps.test"} {
-		t.Run(names, func(t *testing.T) {
-			s := startVirtualHosts(t, sameCertificate, names)
-			must.OK(t, s.renew(s.newItemFor(names)))
-			s.setDefaultServer(otherCertificate)
+	for _, tc := range []struct{ names, newDefault string }{
+		{"*.apps.test", otherCertificate}, {"www.test wiki.apps.test", otherCertificate}, {"wiki.apps.test www.test", noCertificate},
+	} {
+		t.Run(tc.names, func(t *testing.T) {
+			s := startVirtualHosts(t, sameCertificate, tc.names)
+			must.OK(t, s.renew(s.newItemFor(tc.names)))
+			s.setDefaultServer(tc.newDefault)
 			s.installer.Outage = 3 * time.Second
-			must.OK(t, s.renew(s.newItemFor(names))) // reloads nginx
+			must.OK(t, s.renew(s.newItemFor(tc.names))) // reloads nginx
 			if got := s.describePort(); got != "fault" {
 				t.Errorf("the port is %q", got)
 			}
@@ -139,6 +145,18 @@ func TestVerifiedNameWithWrongCertificateIsFault(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestVerifiedNameThatTimesOutIsNoFault(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.webItem()))
+	hs := h.openState()
+	must.OK(t, record.Write(hs.store.Dir, verifiedNamesFile, &verifiedNamesRecord{Version: 1, Names: []string{"web.test"}}))
+	silent := must.Get(net.Listen("tcp", "127.0.0.1:0"))(t)
+	defer silent.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	must.OK(t, checkVerifiedNames(ctx, hs, &managedService{certName: "web", address: silent.Addr().String()}))
 }
 
 func TestVerifiedNameMayMoveOnlyToCertificateOfSameCAs(t *testing.T) {

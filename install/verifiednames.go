@@ -96,6 +96,9 @@ func checkVerifiedNames(ctx context.Context, hs *hostState, svc *managedService)
 			continue
 		}
 		presented, err := presentedFor(ctx, svc.address, name)
+		if isRefusal(err) { // the cause is left out, because its port numbers would change the alarm at each probe
+			return fmt.Errorf("%s used to present the installed certificate for %s, but now refuses the handshake%s", svc.address, name, hint)
+		}
 		if err == nil && !isValidFor(presented, name, target) {
 			return fmt.Errorf("%s used to present the installed certificate for %s, but now presents another certificate%s", svc.address, name, hint)
 		}
