@@ -147,6 +147,15 @@ func (hs *hostState) readInstalled() error {
 	return hs.config.addDamageHint(err)
 }
 
+// readRepaired is like readInstalled, but first repairs the store, so that a lost symlink does not hide the
+// installed files. The caller must hold the install lock.
+func (hs *hostState) readRepaired() error {
+	if err := hs.readStoreLocked(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return hs.config.addDamageHint(err)
+	}
+	return hs.readInstalled()
+}
+
 func (hs *hostState) openStore() (err error) {
 	if hs.store.Dir == nil {
 		hs.store, err = generation.Open(hs.config.Root, hs.config.StateDir, hs.config.Set.Name)

@@ -20,6 +20,7 @@ import (
 
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
@@ -333,5 +334,21 @@ func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	h.reboot()
 	if left, err := h.installer.Detach(); err != nil || len(left) == 0 {
 		t.Errorf("a key that is not unsealed was not reported: %v, %v", left, err)
+	}
+}
+
+func TestDetachWritesKeyDespiteLostState(t *testing.T) {
+	for _, lost := range [][]string{{"current", "gen-000001/web.key"}, {record.OriginalName}} {
+		h := newTestHost(t)
+		item := withSealedKey(h.webItem())
+		must.OK(t, h.renew(item))
+		for _, name := range lost {
+			must.OK(t, os.Remove(h.path(webStoreDir+name)))
+		}
+		if left, err := h.installer.Detach(); err != nil || len(left) > 0 {
+			t.Fatalf("without %v: got %v, %v", lost, left, err)
+		}
+		h.reboot()
+		h.checkContent(webKeyPath, string(item.Key))
 	}
 }

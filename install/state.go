@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"slices"
 	"syscall"
 	"time"
@@ -188,7 +189,7 @@ func (i *Installed) Keyless(certificate string) bool {
 }
 
 // Sets returns all certificate sets that are installed on this host, sorted by name. That includes
-// sets that are no longer configured.
+// sets that are no longer configured. With an error, it returns the sets that it could read.
 func (i *Installer) Sets() (sets []Set, err error) {
 	state, err := safefs.Open(i.config().Root, i.config().StateDir)
 	if err != nil {
@@ -196,23 +197,34 @@ func (i *Installer) Sets() (sets []Set, err error) {
 	}
 	defer state.Close()
 	names, err := state.Names()
+	errs := []error{err}
 	for _, name := range names {
-		original := &record.Original{}
-		dir, err := state.OpenSubdir(name)
-		if err == nil {
-			err = record.Read(dir, record.OriginalName, original)
-			dir.Close()
-		}
-		switch {
-		case err == nil && original.At != "":
-			sets = append(sets, Set{Name: name, Folder: original.At})
-		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.ELOOP):
-		case record.Unreadable(err), errors.Is(err, record.ErrNewer):
-			return nil, fmt.Errorf("%s/%s/%s: %w", state.Path(), name, record.OriginalName, err)
-		default:
-			return nil, errhint.Errorf(`while agent.toml has that certificate, "omen-agent renew" moves the file aside and renews. Then run the same command again`,
-				"%s/%s/%s is damaged: %w", state.Path(), name, record.OriginalName, err)
+		folder, err := readSetFolder(state, name)
+		errs = append(errs, err)
+		if folder != "" {
+			sets = append(sets, Set{Name: name, Folder: folder})
 		}
 	}
-	return sets, err
+	return sets, errors.Join(errs...)
+}
+
+// readSetFolder returns the directory of the set with the given name, or "" if the entry is not a set.
+func readSetFolder(state *safefs.Dir, name string) (string, error) {
+	original := &record.Original{}
+	dir, err := state.OpenSubdir(name)
+	if err == nil {
+		err = record.Read(dir, record.OriginalName, original)
+		dir.Close()
+	}
+	file := path.Join(state.Path(), name, record.OriginalName)
+	switch {
+	case err == nil:
+		return original.At, nil
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.ELOOP):
+		return "", nil
+	case record.Unreadable(err), errors.Is(err, record.ErrNewer):
+		return "", fmt.Errorf("%s: %w", file, err)
+	}
+	return "", errhint.Errorf(`while agent.toml has that certificate, "omen-agent renew" moves the file aside and renews. Then run the same command again`,
+		"%s is damaged: %w", file, err)
 }

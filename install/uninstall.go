@@ -281,7 +281,7 @@ func (u *Uninstalled) removeStateDir(hs *hostState) error {
 // after a reboot without omen-agent. It returns the paths of the symlinks that remain because their
 // keys are not currently unsealed. The next installation seals the keys again.
 func (i *Installer) Detach() (remaining []string, err error) {
-	err = i.runLocked((*hostState).readInstalled, (*hostState).checkDirectory, func(hs *hostState) error {
+	err = i.runLocked((*hostState).readRepaired, (*hostState).checkDirectory, func(hs *hostState) error {
 		return hs.config.withLiveDir(func(dir *livedir.Dir) error {
 			var keys []livedir.File
 			for _, file := range hs.liveFiles(hs.current) {

@@ -7,9 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"path/filepath"
+	"slices"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
@@ -18,7 +22,7 @@ import (
 
 type detachCommand struct{}
 
-// Run prepares the host for the removal of the package. It does not read agent.toml, which may
+// Run prepares the host for the removal of the package. It does not need agent.toml, which may
 // already have been deleted.
 func (*detachCommand) Run(inv *invocation) error {
 	setsErr := detachSets(inv)
@@ -52,12 +56,13 @@ func runWithInheritedEnv(ctx context.Context, command []string) error {
 // detachSets converts the sealed keys of all certificate sets to regular files.
 func detachSets(inv *invocation) error {
 	sets, err := (&install.Installer{}).Sets()
-	if err != nil || len(sets) == 0 {
+	sets = addUnrecordedSets(inv, sets)
+	if len(sets) == 0 {
 		return err
 	}
 	termsafe.Fprintf(inv.stdout, "omen-agent: the certificates and keys stay in place, but they will no longer be renewed.\n"+
 		"omen-agent: to restore the original files, reinstall the package, and see \"Uninstall omen-agent from a host\" in /usr/share/doc/omen/docs/manage-hosts.md.\n")
-	var errs []error
+	errs := []error{err}
 	for _, set := range sets {
 		installer := &install.Installer{Set: set, Log: inv.log}
 		if set != install.KeylimeSet {
@@ -72,4 +77,23 @@ func detachSets(inv *invocation) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// addUnrecordedSets adds the sets in agent.toml whose store exists, but has lost the record of their directory.
+func addUnrecordedSets(inv *invocation, sets []install.Set) []install.Set {
+	c, err := config.Load(inv.cli.Config)
+	if err != nil {
+		return sets
+	}
+	for _, cert := range c.Certificates {
+		set := install.KeylimeSet
+		if cert.Profile == config.General {
+			set = install.Set{Name: cert.Name, Folder: cert.Files.Folder}
+		}
+		isListed := slices.ContainsFunc(sets, func(listed install.Set) bool { return listed.Name == set.Name })
+		if !isListed && statedir.MayExist(filepath.Join(install.DefaultStateDir, set.Name, generation.CurrentName)) {
+			sets = append(sets, set)
+		}
+	}
+	return sets
 }

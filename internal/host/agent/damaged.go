@@ -3,14 +3,17 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -97,3 +100,21 @@ func (s *State) raiseDamageAlarms(setState SetState) {
 		}
 	}
 }
+
+// hasGenerations reports whether a set's store has any generation. A set that has only lost the symlink to its
+// current generation counts as not installed, although services may use its files.
+func (a *Agent) hasGenerations(s certSet) bool {
+	return mayHaveGeneration(filepath.Join(a.root(), cmp.Or(s.installer.StateDir, install.DefaultStateDir), s.name))
+}
+
+// hasUnsealedKeys reports whether a set has keys in memory, which outlast the loss of its whole store.
+func (a *Agent) hasUnsealedKeys(s certSet) bool {
+	return mayHaveGeneration(filepath.Join(a.root(), install.DefaultRunDir, s.name))
+}
+
+func mayHaveGeneration(dir string) bool {
+	names, err := statedir.List(dir)
+	return err != nil || slices.ContainsFunc(names, generationName.MatchString)
+}
+
+var generationName = regexp.MustCompile(`^gen-\d+$`)

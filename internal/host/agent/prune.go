@@ -37,10 +37,14 @@ func (a *Agent) CheckUnused(ctx context.Context, name string) error {
 		return err
 	}
 	state := set.readState()
-	if errors.Is(state.Err, install.ErrNotInstalled) {
+	c := a.certificate(name)
+	switch {
+	case !errors.Is(state.Err, install.ErrNotInstalled):
+	case c.HasService() && (a.hasGenerations(set) || a.hasUnsealedKeys(set)):
+		return fmt.Errorf("%w: omen-agent has lost its record of the installed files", ErrMayBeInUse)
+	default:
 		return nil
 	}
-	c := a.certificate(name)
 	return checkUnused(c, observeUse(ctx, c, state))
 }
 

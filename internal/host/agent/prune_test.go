@@ -6,7 +6,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -89,5 +93,25 @@ func TestSetIsUninstalledOnlyWithAllItsCertificates(t *testing.T) {
 	must.OK(t, a.UninstallCertificates(t.Context(), []string{"registrar", "web"}))
 	if sets := must.Get(a.installer.Sets())(t); len(sets) != 2 || sets[0] != install.KeylimeSet || sets[1].Name != "other" {
 		t.Errorf("still installed: %v", sets)
+	}
+}
+
+func TestLostSymlinkDoesNotMakeCertificateUnused(t *testing.T) {
+	a, root := newAgentWithThreeSets(t)
+	web := a.certificate("web")
+	web.Service.Probe = "127.0.0.1:1" // gives it a service; no check in this test connects
+	must.OK(t, a.CheckUnused(t.Context(), "web"))
+
+	web.Service.Probe = ""
+	a.mustRenewOffline(t)
+	web.Service.Probe = "127.0.0.1:1"
+	for _, name := range []string{"keylime", "web", "other"} {
+		must.OK(t, os.Remove(filepath.Join(root, install.DefaultStateDir, name, "current")))
+	}
+	if err := a.CheckUnused(t.Context(), "web"); !errors.Is(err, ErrMayBeInUse) {
+		t.Errorf("a prune gets %v", err)
+	}
+	if _, err := a.Forget(t.Context()); !strings.Contains(fmt.Sprint(err), "may still be installed") {
+		t.Errorf("forget returns %v", err)
 	}
 }

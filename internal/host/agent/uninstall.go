@@ -174,7 +174,7 @@ func (a *Agent) Forget(ctx context.Context) (*ForgetResult, error) {
 	if err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
-	if err := forEach(append(a.sets(), orphans...), checkUninstalled); err != nil {
+	if err := forEach(append(a.sets(), orphans...), a.checkUninstalled); err != nil {
 		return nil, step.Wrap(StepInstall, "", err)
 	}
 	if err := a.secrets().RemoveAll(); err != nil {
@@ -192,10 +192,14 @@ func (a *Agent) Forget(ctx context.Context) (*ForgetResult, error) {
 	}))
 }
 
-func checkUninstalled(s certSet) error {
+func (a *Agent) checkUninstalled(s certSet) error {
+	const hint = `"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in /usr/share/doc/omen/docs/manage-hosts.md`
 	state := s.readState()
-	if state.Err == nil {
-		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in /usr/share/doc/omen/docs/manage-hosts.md`, "generation %d of %s is still installed", state.Generation, s.name)
+	switch {
+	case state.Err == nil:
+		return errhint.Errorf(hint, "generation %d of %s is still installed", state.Generation, s.name)
+	case state.readError() == nil && a.hasGenerations(s):
+		return errhint.Errorf(hint, "%s may still be installed, because its generations are still stored", s.name)
 	}
 	return state.readError()
 }
