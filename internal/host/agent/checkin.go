@@ -43,6 +43,9 @@ func (a *Agent) LastLogin() time.Time {
 	return last
 }
 
+// HasFailedRenewal reports whether the last renewal has failed.
+func (a *Agent) HasFailedRenewal() bool { return a.loadState().Failure != nil }
+
 // HasSecrets reports whether agent.toml configures any secrets.
 func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }
 

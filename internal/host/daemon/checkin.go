@@ -16,6 +16,8 @@ type CheckInClient interface {
 	// LastLogin returns the time of the host's last login, or the zero time before its first
 	// renewal.
 	LastLogin() time.Time
+	// HasFailedRenewal reports whether the last renewal has failed.
+	HasFailedRenewal() bool
 	// HasSecrets reports whether check-ins also fetch secrets.
 	HasSecrets() bool
 	// CheckIn logs in once, fetches the host's secrets, reads the certificate names from its PKI
@@ -139,8 +141,9 @@ func randomDuration(limit time.Duration) time.Duration {
 }
 
 func (c *CheckInLoop) checkIn(ctx context.Context) {
-	// Skip the check-in if the host has never logged in. The renewal loop already logs why.
-	if c.host.LastLogin().IsZero() && !c.host.HasSecrets() {
+	// Skip the check-in while the first renewal fails, because the renewal loop already logs why. No recorded
+	// login alone does not show that, because the record may have been lost.
+	if c.host.LastLogin().IsZero() && c.host.HasFailedRenewal() && !c.host.HasSecrets() {
 		c.schedule(0)
 		return
 	}

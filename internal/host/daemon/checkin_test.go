@@ -23,8 +23,11 @@ type fakeCheckInClient struct {
 	checkIns   []time.Time
 	checkInErr error
 
-	hasSecrets bool
+	hasSecrets   bool
+	renewalFails bool
 }
+
+func (client *fakeCheckInClient) HasFailedRenewal() bool { return client.renewalFails }
 
 func (client *fakeCheckInClient) HasSecrets() bool { return client.hasSecrets }
 
@@ -74,10 +77,20 @@ func TestCheckInRunsHourlyWithJitter(t *testing.T) {
 	})
 }
 
-// A host that has never renewed has nothing to read or report.
-func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
+func TestCheckInsContinueAfterLossOfStatusFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := &fakeCheckInClient{fakeHost: newFakeHost(t)}
+		client.runLoop(func(*CheckInLoop) { advanceTime(time.Hour) })
+		if len(client.checkIns) == 0 {
+			t.Error("the host has not checked in")
+		}
+	})
+}
+
+// A host whose first renewal fails has nothing to read or report.
+func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := &fakeCheckInClient{fakeHost: newFakeHost(t), renewalFails: true}
 		client.runLoop(func(loop *CheckInLoop) {
 			advanceTime(5 * time.Hour)
 			if len(client.checkIns) != 0 {
