@@ -54,6 +54,7 @@ type Agent struct {
 	// reloading.
 	pendingReport *atomic.Pointer[pendingReport]
 	noOtherJobsAt *atomic.Pointer[time.Time] // when the last search for other renewal jobs found none
+	unsavedAlarms *atomic.Pointer[[]Alarm]   // the Keylime alarms, while they cannot be saved
 	onSwitch      func()                     // see OnSwitch
 	now           func() time.Time
 	uptime        func() time.Duration
@@ -91,7 +92,7 @@ func NewReadOnly(c *config.Config, root string, log *slog.Logger) (a *Agent, err
 	a = &Agent{
 		Hint: errhint.Of, config: c, tpm: tpm, installer: &install.Installer{Root: root, Log: log},
 		onSwitch: func() {}, now: time.Now, uptime: wallclock.Uptime, log: log, tpmLock: semaphore.NewWeighted(1), pendingReport: new(atomic.Pointer[pendingReport]),
-		noOtherJobsAt: new(atomic.Pointer[time.Time]),
+		noOtherJobsAt: new(atomic.Pointer[time.Time]), unsavedAlarms: new(atomic.Pointer[[]Alarm]),
 	}
 	a.installer.Attestation = c.Keylime.Attestation()
 	a.installer.Sign = a.signInTPM
@@ -127,6 +128,7 @@ func (a *Agent) InheritFrom(previous *Agent) {
 		previous.bao.Close() // idle connections would hold their buffers until they time out
 	}
 	a.tpmLock = previous.tpmLock
+	a.unsavedAlarms = previous.unsavedAlarms
 	a.history = previous.history
 	// Keep the per-certificate history only if this configuration has already been applied to some
 	// of the certificates.

@@ -3,6 +3,9 @@
 package agent
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )
 
@@ -81,4 +85,19 @@ func TestRaiseAlarms(t *testing.T) {
 func (s *Status) setExpiry(at time.Time) {
 	s.Certificates[0].NotBefore = at.Add(-24 * time.Hour)
 	s.Certificates[0].NotAfter = at
+}
+
+func TestKeylimeAlarmIsRaisedAlthoughItCannotBeSaved(t *testing.T) {
+	a, _ := newAgentWithTenant(t)
+	obstacle := filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName)
+	must.OK(t, os.MkdirAll(obstacle, 0o700))
+	quarantine := Alarm{Kind: AlarmQuarantine, Level: alarm.Critical, Reason: "web has violated its policy"}
+	if a.Tenant().SetAlarms([]Alarm{quarantine}) == nil || !slices.Contains(a.State().Alarms, quarantine) {
+		t.Errorf("got the alarms %+v", a.State().Alarms)
+	}
+	must.OK(t, os.Remove(obstacle))
+	must.OK(t, a.Tenant().SetAlarms(nil))
+	if slices.Contains(a.State().Alarms, quarantine) {
+		t.Error("the alarm has not ended")
+	}
 }

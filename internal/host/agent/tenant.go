@@ -90,15 +90,22 @@ func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Re
 const keylimeAlarmsFileName = "keylime-alarms"
 
 // SetAlarms replaces the Keylime alarms. It saves them on disk, so that "omen-agent status" and a
-// restarted daemon can read them.
+// restarted daemon can read them. If that fails, as on a full disk, this process still raises them.
 func (t *Tenant) SetAlarms(alarms []Alarm) error {
-	return t.agent.writeStateJSON(keylimeAlarmsFileName, alarms)
+	if err := t.agent.writeStateJSON(keylimeAlarmsFileName, alarms); err != nil {
+		t.agent.unsavedAlarms.Store(&alarms)
+		return err
+	}
+	t.agent.unsavedAlarms.Store(nil)
+	return nil
 }
 
 // raiseKeylimeAlarms adds the alarms that the Keylime controller has saved.
 func (a *Agent) raiseKeylimeAlarms(s *State) {
 	var alarms []Alarm
-	if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName), &alarms); err != nil {
+	if unsaved := a.unsavedAlarms.Load(); unsaved != nil {
+		alarms = *unsaved
+	} else if err := statedir.ReadJSON(filepath.Join(a.tpm.StateDir, keylimeAlarmsFileName), &alarms); err != nil {
 		s.raise(AlarmVerifier, alarm.Warning, "", "cannot read the saved alarms about Keylime: "+err.Error())
 	}
 	for _, entry := range alarms {

@@ -57,6 +57,7 @@ type Tenant interface {
 type Controller struct {
 	log           *slog.Logger
 	tenantUpdates chan Tenant
+	saveErr       error // why savedAlarms are only in memory
 	alarmsChanged chan struct{}
 	tenant        Tenant // nil on a host without a tenant certificate
 	interval      time.Duration
@@ -310,14 +311,17 @@ func (c *Controller) raiseAlarms() {
 		reason := "a second Keylime agent has registered with the TPM of " + joinFirstFew(c.duplicateHosts, ", ")
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmDuplicateAgent, Level: alarm.Warning, Reason: reason})
 	}
-	if c.savedAlarms != nil && slices.Equal(alarms, *c.savedAlarms) {
-		return
-	}
-	if err := c.tenant.SetAlarms(alarms); err != nil {
-		c.log.Error("cannot save the alarms about Keylime", "error", err)
+	isUnchanged := c.savedAlarms != nil && slices.Equal(alarms, *c.savedAlarms)
+	if isUnchanged && c.saveErr == nil {
 		return
 	}
 	c.savedAlarms = &alarms
+	if c.saveErr = c.tenant.SetAlarms(alarms); c.saveErr != nil { // the daemon raises them anyway
+		c.log.Error("cannot save the alarms about Keylime", "error", c.saveErr)
+	}
+	if isUnchanged {
+		return
+	}
 	select {
 	case c.alarmsChanged <- struct{}{}:
 	default:

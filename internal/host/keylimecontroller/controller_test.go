@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,5 +112,31 @@ func TestSecondRegistrationRaisesAlarm(t *testing.T) {
 		if alarms := runScenario(t, steps).alarms; slices.ContainsFunc(alarms, isDuplicate) != want {
 			t.Errorf("%s: got the alarms %+v", steps, alarms)
 		}
+	}
+}
+
+type fullDiskTenant struct {
+	Tenant
+	attempts int
+}
+
+func (f *fullDiskTenant) SetAlarms([]agent.Alarm) error {
+	f.attempts++
+	return syscall.ENOSPC
+}
+
+func TestUnsavedAlarmsWakeDaemonOnceAndAreSavedAgain(t *testing.T) {
+	tenant := new(fullDiskTenant)
+	c := New(slog.New(slog.DiscardHandler), nil)
+	c.tenant = tenant
+	c.lapses.unansweredPolls = maxUnansweredPolls
+	c.raiseAlarms()
+	if len(c.alarmsChanged) != 1 {
+		t.Fatal("the daemon does not learn of the alarms")
+	}
+	<-c.alarmsChanged
+	c.raiseAlarms()
+	if len(c.alarmsChanged) != 0 || tenant.attempts != 2 {
+		t.Errorf("got %d further wake-ups after %d attempts", len(c.alarmsChanged), tenant.attempts)
 	}
 }
