@@ -4,6 +4,8 @@ package install
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/hookunit"
@@ -13,21 +15,47 @@ import (
 // had stopped it, so the installation has to notice that, and the rollback has to start the unit.
 
 // findHookUnit returns the unit that the reload command of an item may stop, or nil if none is known.
-func findHookUnit(ctx context.Context, cfg installerConfig, item Item, controller service.Controller) service.Controller {
-	if len(item.Service.Reload) == 0 {
-		return nil
+func findHookUnit(ctx context.Context, cfg installerConfig, item Item, controller service.Controller) (unit service.Controller, err error) {
+	_, isUnit := controller.(*service.Unit)
+	_, isReloadOnly := controller.(*service.ReloadOnly)
+	switch {
+	case len(item.Service.Reload) == 0:
+	case isUnit:
+		unit = controller
+	case isReloadOnly && item.ProfileUnit != "":
+		unit, err = findProfileUnit(ctx, service.Spec{Root: cfg.Root, Unit: item.ProfileUnit})
 	}
-	if _, isUnit := controller.(*service.Unit); isUnit {
-		return controller
+	return unit, err
+}
+
+// findProfileUnit returns nil if the service runs in another way, and an error if systemd cannot tell.
+func findProfileUnit(ctx context.Context, spec service.Spec) (service.Controller, error) {
+	unit, err := service.Find(ctx, spec)
+	switch {
+	case err == nil:
+		return unit, nil
+	case errors.Is(err, service.ErrNotFound):
+		return nil, nil
 	}
-	if _, isReloadOnly := controller.(*service.ReloadOnly); !isReloadOnly || item.ProfileUnit == "" {
-		return nil
+	if _, err := service.States(ctx, []string{spec.Unit}); err != nil {
+		return nil, err
 	}
-	unit, err := service.Find(ctx, service.Spec{Root: cfg.Root, Unit: item.ProfileUnit})
-	if err != nil { // the service runs in another way
-		return nil
+	if unit, err = service.Find(ctx, spec); err != nil { // systemd responds, so the unit itself is unusable
+		return nil, nil //nolint:nilerr // the reload command needs no unit
 	}
-	return unit
+	return unit, nil
+}
+
+// observeHookUnit reports whether svc has a unit that its reload command may stop, and that runs.
+func observeHookUnit(ctx context.Context, svc *managedService) (isRunning bool, err error) {
+	if svc.hookUnit == nil {
+		return false, nil
+	}
+	err = svc.hookUnit.Alive(ctx)
+	if err != nil && !errors.Is(err, service.ErrNotRunning) {
+		return false, fmt.Errorf("cannot tell whether %s runs, so its reload command was not run: %w", svc.hookUnit.Name(), err)
+	}
+	return err == nil, nil
 }
 
 // isLeftDown reports whether the unit of svc ran before its reload command, and nothing has taken its place.

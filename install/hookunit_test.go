@@ -6,6 +6,8 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -114,4 +116,21 @@ func TestProcessWithOtherSettingsWaitsForReloadCommand(t *testing.T) {
 	s.item.Service.Reload = []string{"/bin/true"}
 	must.OK(t, s.resume().Err)
 	s.checkNothingPending()
+}
+
+func TestHookDoesNotRunWhileItsUnitIsUnknown(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	s := newSandbox(t, "web", x509.ExtKeyUsageServerAuth)
+	systemd := systemdtest.Start(t)
+	systemd.SetUnit("web.service", systemdtest.Properties{"ActiveState": "active"})
+	s.item.ProfileUnit = "web.service"
+	s.item.Service = Service{Action: ActReload, Reload: []string{"/bin/true"}}
+	for _, method := range []string{"GetAll", "Get"} { // the first finds the unit, and the second reads its state
+		systemd.Fail(method)
+		if d := deliverItem(t, s.installer, s.newItem()); d.Stage != Installing || !strings.Contains(fmt.Sprint(d.Err), method+" failed") {
+			t.Errorf("%s: got %+v", method, d)
+		}
+	}
 }

@@ -85,6 +85,9 @@ func (hs *hostState) prepare(ctx context.Context, items []Item) error {
 	}
 	for _, svc := range hs.services {
 		svc.initialState = observe(ctx, hs, svc)
+		if err := svc.initialState.hookUnitErr; err != nil { // afterwards, a stopped unit could be the hook's work or the operator's
+			return err
+		}
 	}
 	return nil
 }

@@ -39,6 +39,7 @@ type managedService struct {
 type serviceObservation struct {
 	status          service.Status
 	hookUnitRan     bool              // whether the service has a hookUnit that was running
+	hookUnitErr     error             // why hookUnitRan is unknown
 	portClosed      bool              // whether the service's port refused connections
 	portTaken       bool              // whether another process had the port of a stopped service
 	leaf            *x509.Certificate // certificate that the service presented; nil if no handshake succeeded
@@ -66,7 +67,7 @@ func findService(ctx context.Context, cfg installerConfig, m *member) (svc *mana
 		svc.reload = spec.Reload
 		svc.controller, err = service.Find(ctx, spec)
 		if err == nil {
-			svc.hookUnit = findHookUnit(ctx, cfg, m.item, svc.controller)
+			svc.hookUnit, err = findHookUnit(ctx, cfg, m.item, svc.controller)
 		}
 	}
 	return svc, addUserHint(err)
@@ -126,7 +127,7 @@ func observe(ctx context.Context, hs *hostState, svc *managedService) (o service
 	if o.status, err = service.StatusOf(ctx, svc.controller); err != nil {
 		hs.config.Log.Warn("cannot tell whether a service is running", "service", svc.controller.Name(), "error", err)
 	}
-	o.hookUnitRan = svc.hookUnit != nil && svc.hookUnit.Alive(ctx) == nil
+	o.hookUnitRan, o.hookUnitErr = observeHookUnit(ctx, svc)
 	if svc.address != "" && o.wasStopped() && !service.AwaitsConnection(ctx, svc.controller) {
 		o.portTaken, _ = service.HasListener(probe.Port(svc.address)) // an error only omits a hint
 	}

@@ -286,10 +286,10 @@ func (r Reload) Await(ctx context.Context, root string, timeout time.Duration) e
 		if ended {
 			return nil
 		}
-		if stateErr != nil {
-			return fmt.Errorf("cannot tell whether %s is still running: %w", r.Command[0], stateErr)
-		}
 		if !sleep(ctx, pause) {
+			if stateErr != nil {
+				return fmt.Errorf("cannot tell whether %s is still running: %w", r.Command[0], stateErr)
+			}
 			return &UnfinishedError{Command: r.Command[0], Since: current.Began}
 		}
 		current, exists, err = f.read()
@@ -307,7 +307,11 @@ func (r Reload) Outcome(ctx context.Context, root string) error {
 	}
 	defer f.remove()
 	ctx = context.WithoutCancel(ctx)
-	_, err = last.state(ctx)
+	ended, err := last.state(ctx)
+	for deadline := time.Now().Add(queryRetryTimeout); err != nil && !ended && time.Now().Before(deadline); {
+		time.Sleep(jobPollInterval) // a failed query is not a failure of the command
+		ended, err = last.state(ctx)
+	}
 	if last.Unit != "" && err != nil {
 		_ = withBus(ctx, func(bus *dbus.Conn) error {
 			unit := &Unit{name: last.Unit, bus: bus}

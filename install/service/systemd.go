@@ -29,8 +29,11 @@ func connect(ctx context.Context) (*dbus.Conn, error) {
 }
 
 // properties returns all properties of the unit.
-func (u *Unit) properties(ctx context.Context) (map[string]any, error) {
-	properties, err := u.bus.GetAllPropertiesContext(ctx, u.name)
+func (u *Unit) properties(ctx context.Context) (properties map[string]any, err error) {
+	err = query(ctx, u.bus, func(bus *dbus.Conn) (err error) {
+		properties, err = bus.GetAllPropertiesContext(ctx, u.name)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("unit %s: %w", u.name, err)
 	}
@@ -39,11 +42,15 @@ func (u *Unit) properties(ctx context.Context) (map[string]any, error) {
 
 // readProperty reads one property of the interface org.freedesktop.systemd1.Unit.
 func readProperty[T any](ctx context.Context, u *Unit, name string) (value T, err error) {
-	prop, err := u.bus.GetUnitPropertyContext(ctx, u.name, name)
+	var property *dbus.Property
+	err = query(ctx, u.bus, func(bus *dbus.Conn) (err error) {
+		property, err = bus.GetUnitPropertyContext(ctx, u.name, name)
+		return err
+	})
 	if err != nil {
 		return value, fmt.Errorf("unit %s: %w", u.name, err)
 	}
-	value, _ = prop.Value.Value().(T)
+	value, _ = property.Value.Value().(T)
 	return value, nil
 }
 

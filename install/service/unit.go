@@ -221,7 +221,11 @@ func (u *Unit) Status(ctx context.Context) (Status, error) {
 		if job == 0 {
 			return unitStatus(properties, ""), nil
 		}
-		jobs, err := u.bus.ListJobsContext(ctx)
+		var jobs []dbus.JobStatus
+		err = query(ctx, u.bus, func(bus *dbus.Conn) (err error) {
+			jobs, err = bus.ListJobsContext(ctx)
+			return err
+		})
 		if err != nil {
 			return Status{}, fmt.Errorf("list systemd jobs: %w", err)
 		}

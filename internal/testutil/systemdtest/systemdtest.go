@@ -30,6 +30,7 @@ type Systemd struct {
 	mu          sync.Mutex
 	units       map[string]Properties // keyed by escaped name
 	failing     string
+	drops       int
 	calls       []string
 	lastJob     uint32
 	subscribers map[net.Conn]bool
@@ -87,6 +88,14 @@ func (s *Systemd) Fail(method string) {
 	s.failing = method
 }
 
+// DropQueries closes the connection at each of the next reads of a unit's properties, as a re-executing
+// systemd does.
+func (s *Systemd) DropQueries(count int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.drops = count
+}
+
 // TakeCalls returns and forgets the requests to stop, restart, enable or disable a unit, as method names
 // separated by spaces.
 func (s *Systemd) TakeCalls() string {
@@ -119,6 +128,11 @@ func (s *Systemd) serve(conn net.Conn) {
 func (s *Systemd) respond(conn net.Conn, request *godbus.Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if method := fmt.Sprint(request.Headers[godbus.FieldMember].Value()); s.drops > 0 && strings.HasPrefix(method, "Get") {
+		s.drops--
+		_ = conn.Close()
+		return
+	}
 	headers := map[godbus.HeaderField]any{godbus.FieldReplySerial: request.Serial()}
 	body, err := s.call(conn, request)
 	if err != nil {
