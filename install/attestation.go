@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -30,6 +31,32 @@ func (i *Installer) CheckAttestation(ctx context.Context, items []Item) error {
 		findings = append(findings, planned.findings...)
 	}
 	return keylime.BlockingError(findings)
+}
+
+// LackingAttestation names the certificates whose Keylime component lacks a setting that its next
+// installation will add, as after a reinstallation of Keylime. It changes nothing.
+func (i *Installer) LackingAttestation(ctx context.Context, items []Item) (names []string, err error) {
+	hs := newHostState(i)
+	defer hs.close()
+	hs.findServices(ctx, knownMembers(hs, items))
+	for _, m := range hs.members {
+		environment := hs.environmentOf(m.profile)
+		planned, _, err := hs.config.Attestation.Settings(hs.config.Root, m.profile, environment, hs.localProfiles())
+		if err != nil {
+			return nil, err
+		}
+		if len(planned) == 0 {
+			continue
+		}
+		current, err := m.profile.LoadWith(hs.config.Root, environment)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(planned, func(s keylime.Setting) bool { return current.Get(s.Key, "") != s.Value }) {
+			names = append(names, m.Name)
+		}
+	}
+	return names, nil
 }
 
 // EnableAttestation enables the systemd units of the services that [Installer.Attestation] covers.
@@ -80,15 +107,9 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 	if !hs.config.Attestation.Covers(profile.Name) {
 		return plan, nil
 	}
-	var environment, local []string
 	svc := serviceByProfile(hs.services, profile.Service)
-	if svc != nil {
-		environment = svc.controller.Environment()
-	}
-	for _, m := range hs.members {
-		local = append(local, m.profile.Name)
-	}
-	plan.settings, plan.findings, err = hs.config.Attestation.Settings(hs.config.Root, profile, environment, local)
+	environment := hs.environmentOf(profile)
+	plan.settings, plan.findings, err = hs.config.Attestation.Settings(hs.config.Root, profile, environment, hs.localProfiles())
 	if err != nil || svc == nil || profile.Name != keylime.Agent && profile.Name != keylime.PushAgent {
 		return plan, err
 	}
@@ -109,6 +130,21 @@ func planComponent(ctx context.Context, hs *hostState, profile keylime.Profile) 
 		plan.derivesUUID = true
 	}
 	return plan, nil
+}
+
+// environmentOf returns the environment of a component's service, or nil if it has no service.
+func (hs *hostState) environmentOf(profile keylime.Profile) []string {
+	if svc := serviceByProfile(hs.services, profile.Service); svc != nil {
+		return svc.controller.Environment()
+	}
+	return nil
+}
+
+func (hs *hostState) localProfiles() (names []string) {
+	for _, m := range hs.members {
+		names = append(names, m.profile.Name)
+	}
+	return names
 }
 
 // mayHaveRegistered reports whether the Keylime agent might already be registered under its current

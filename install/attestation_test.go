@@ -88,6 +88,28 @@ func TestDistributionDefaultsAreReplaced(t *testing.T) {
 	}
 }
 
+func TestReinstalledAgentLacksSettingsUntilItsRenewal(t *testing.T) {
+	const ownSettings = `registrar_ip = "` + registrarIP + `"`
+	h := newAttestedHost(t, ownSettings)
+	items := []Item{h.agentItem("0.2.9")}
+	wantLacking := func(when string, want int) {
+		t.Helper()
+		if got := must.Get(h.installer.LackingAttestation(t.Context(), items))(t); len(got) != want {
+			t.Errorf("%s: %q lack settings", when, got)
+		}
+	}
+	must.OK(t, h.renew(items...))
+	wantLacking("with the user's address", 0)
+
+	installed := h.read("etc/keylime/agent.conf")
+	h.write("etc/keylime/agent.conf", strings.Replace(installed, ownSettings, `registrar_ip = "registrar.test"`, 1), 0o600)
+	wantLacking("after the user's edit", 0)
+	h.write("etc/keylime/agent.conf", strings.Replace(installed, ownSettings, `registrar_ip = "127.0.0.1"`, 1), 0o600)
+	wantLacking("after a reinstallation", 1)
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	wantLacking("after the renewal", 0)
+}
+
 func TestDerivedUUIDSurvivesUninstall(t *testing.T) {
 	h := newAttestedHost(t, "")
 	must.OK(t, h.renew(h.agentItem("0.2.9")))

@@ -20,6 +20,17 @@ func (a *Agent) PrepareKeylime(ctx context.Context) error {
 	return step.Wrap(StepInstall, "", s.installer.CheckAttestation(ctx, s.items))
 }
 
+// KeylimeToRepair names the certificates whose renewal gives a Keylime component the settings that it has lost.
+func (a *Agent) KeylimeToRepair(ctx context.Context) []string {
+	s, ok := a.attestationSet()
+	if !ok {
+		return nil
+	}
+	// A renewal cannot repair a configuration that it cannot read, and doctor reports that error.
+	names, _ := s.installer.LackingAttestation(ctx, s.items)
+	return names
+}
+
 // EnableKeylime enables the systemd units of the Keylime services that are affected by the
 // attestation settings in agent.toml.
 func (a *Agent) EnableKeylime(ctx context.Context) error {

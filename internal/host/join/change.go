@@ -44,7 +44,7 @@ type facts struct {
 	text       string          // agent.toml
 	record     settings.Record // as stored, without the marks of earlier releases
 	installed  []string        // names of the installed certificates
-	outdated   []string        // see [agent.Agent.Outdated]
+	outdated   []string        // see [agent.Agent.Outdated] and [agent.Agent.KeylimeToRepair]
 	// use holds the results of [agent.Agent.CheckUnused]. The use of any other certificate is unknown.
 	use map[string]error
 	// resolve parses an agent.toml with this host's profiles.

@@ -36,7 +36,7 @@ func (j *Join) observe(ctx context.Context, h *hostState) (has facts, err error)
 	}
 	state := a.State()
 	has.host = state.Host
-	has.outdated = a.Outdated(state)
+	has.outdated = slices.Concat(a.Outdated(state), a.KeylimeToRepair(ctx))
 	for _, c := range state.Certificates {
 		if c.Serial != "" {
 			has.installed = append(has.installed, c.Name)
