@@ -53,7 +53,7 @@ func (i *Installer) LackingAttestation(ctx context.Context, items []Item) (names
 			return nil, err
 		}
 		if slices.ContainsFunc(planned, func(s keylime.Setting) bool { return current.Get(s.Key, "") != s.Value }) {
-			names = append(names, m.Name)
+			names = append(names, m.item.Name)
 		}
 	}
 	return names, nil
