@@ -67,15 +67,15 @@ func testFirstJoin(t *testing.T, sim *tpmsim.TPM) {
 		prepare            func(*joinFixture)
 		wantErr, wantCalls string
 	}{
-		"running unit": {wantCalls: "StopUnit RestartUnit EnableUnitFiles"},
-		"stopped unit": {state: "inactive", wantCalls: "RestartUnit EnableUnitFiles"},
+		"running unit": {wantCalls: "StopUnit EnableUnitFiles RestartUnit"},
+		"stopped unit": {state: "inactive", wantCalls: "EnableUnitFiles RestartUnit"},
 		"no systemd":   {prepare: removeSystemd},
-		"resumed":      {prepare: (*joinFixture).interrupt, wantCalls: "StopUnit RestartUnit EnableUnitFiles"},
+		"resumed":      {prepare: (*joinFixture).interrupt, wantCalls: "StopUnit EnableUnitFiles RestartUnit"},
 		"other join was killed": {prepare: func(f *joinFixture) {
 			f.publish("other")
 			f.interrupt()
 			f.publish("first")
-		}, wantCalls: "StopUnit RestartUnit StopUnit RestartUnit EnableUnitFiles"},
+		}, wantCalls: "StopUnit RestartUnit StopUnit EnableUnitFiles RestartUnit"},
 
 		"not admitted":       {prepare: func(f *joinFixture) { f.logins.Store(0) }, wantErr: unchanged},
 		"missing program":    {prepare: func(f *joinFixture) { f.Command.Programs = []string{"nginx"} }, wantErr: unchanged},
@@ -103,7 +103,7 @@ func testFirstJoin(t *testing.T, sim *tpmsim.TPM) {
 		"no renewal with failed unit":  {state: "failed", prepare: rejectRenewal, wantErr: undone},
 		"no stop":                      {failing: "StopUnit", wantErr: undone, wantCalls: "StopUnit RestartUnit"},
 		"no reload":                    {state: "inactive", failing: "Reload", wantErr: "Reload failed"},
-		"no start":                     {state: "inactive", failing: "RestartUnit", wantErr: undone, wantCalls: "RestartUnit StopUnit"},
+		"no start":                     {state: "inactive", failing: "RestartUnit", wantErr: undone, wantCalls: "EnableUnitFiles RestartUnit DisableUnitFiles StopUnit"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newJoinFixture(t, sim)
@@ -127,7 +127,7 @@ func testFirstJoin(t *testing.T, sim *tpmsim.TPM) {
 }
 
 func testUpdate(t *testing.T, sim *tpmsim.TPM) {
-	const started = "RestartUnit EnableUnitFiles"
+	const started = "EnableUnitFiles RestartUnit"
 	keepStopped := func(f *joinFixture) { f.KeepStopped = true }
 	for name, tc := range map[string]struct {
 		state, failing               string
@@ -152,10 +152,10 @@ func testUpdate(t *testing.T, sim *tpmsim.TPM) {
 		"no document":       {prepare: func(f *joinFixture) { blockWrites(f.t, f.joinFile(documentName)) }, wantErr: "were undone", wantRole: "first"},
 		"unreadable backup": {prepare: func(f *joinFixture) { makeUnreadable(f.t, f.joinFile(backupName)) }, wantErr: "nothing was changed", wantRole: "first"},
 		"unreadable sets":   {prepare: (*joinFixture).damageSet, wantErr: "nothing was changed", wantRole: "first"},
-		"no start":          {failing: "RestartUnit", wantErr: "run the same command again", wantCalls: "RestartUnit", wantRole: "second"},
-		"no start with settings": {
+		"no start":          {failing: "RestartUnit", wantErr: "run the same command again", wantCalls: started + " DisableUnitFiles", wantRole: "second"},
+		"not enabled with settings": {
 			failing: "EnableUnitFiles", prepare: func(f *joinFixture) { f.Settings = settings.Set{} },
-			wantErr: "were undone", wantCalls: started + " RestartUnit", wantRole: "first",
+			wantErr: "were undone", wantCalls: "EnableUnitFiles", wantRole: "first",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -190,7 +190,7 @@ func testRepeatedJoin(t *testing.T, sim *tpmsim.TPM) {
 	f.WatchProgress = func(*agent.Agent) func() { return func() { renewals++ } }
 	writeFile(t, f.joinFile(draftName), "left by a killed update")
 	must.Get(f.Run(t.Context()))(t)
-	wantCalls(t, f.systemd, "RestartUnit EnableUnitFiles")
+	wantCalls(t, f.systemd, "EnableUnitFiles RestartUnit")
 	if after := must.Get(os.Stat(f.ConfigPath))(t); !os.SameFile(before, after) || renewals != 1 {
 		t.Errorf("agent.toml was replaced, or %d renewals ran instead of 1", renewals)
 	}

@@ -17,6 +17,7 @@ type renewer struct {
 	unit          service.Controller
 	initialState  string   // the unit's ActiveState before the join
 	unitsToEnable []string // units to enable so that they start at boot
+	disabledUnits []string // those of unitsToEnable that were disabled before the join
 
 	startAttempted bool // whether startAndEnable has tried to start the unit
 }
@@ -34,8 +35,12 @@ func findRenewer(ctx context.Context) (*renewer, error) {
 	}
 	r := &renewer{initialState: states[0].Active}
 	for _, s := range states {
-		if s.Load == "loaded" {
-			r.unitsToEnable = append(r.unitsToEnable, s.Name)
+		if s.Load != "loaded" {
+			continue
+		}
+		r.unitsToEnable = append(r.unitsToEnable, s.Name)
+		if !s.Enabled {
+			r.disabledUnits = append(r.disabledUnits, s.Name)
 		}
 	}
 	r.unit, err = service.Find(ctx, service.Spec{Root: "/", Unit: unitfile.Agent})
@@ -89,8 +94,9 @@ func (r *renewer) restore(ctx context.Context) error {
 	return err
 }
 
-// startAndEnable restarts the unit and enables it at boot. It reloads systemd first, because the
-// unit's sandbox is generated from agent.toml.
+// startAndEnable enables the unit at boot and restarts it, in that order, because the daemon raises an
+// alarm if its unit is disabled. It reloads systemd first, because the unit's sandbox is generated from
+// agent.toml.
 func (r *renewer) startAndEnable(ctx context.Context) error {
 	if r == nil {
 		return nil
@@ -98,11 +104,19 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 	if err := service.DaemonReload(ctx); err != nil {
 		return err
 	}
+	if err := service.Enable(ctx, r.unitsToEnable); err != nil {
+		return err
+	}
 	// Mark the unit as started before the restart, because systemd keeps retrying a unit that fails
 	// to start.
 	r.startAttempted = true
-	if err := r.unit.Restart(ctx); err != nil {
-		return err
+	err := r.unit.Restart(ctx)
+	if err == nil {
+		return nil
 	}
-	return service.Enable(ctx, r.unitsToEnable)
+	for _, name := range r.disabledUnits {
+		disableErr := disableUnit(context.WithoutCancel(ctx), name)
+		err = errors.Join(err, disableErr)
+	}
+	return err
 }

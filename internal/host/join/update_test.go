@@ -172,7 +172,7 @@ func testRollbackRestoresUnits(t *testing.T, sim *tpmsim.TPM) {
 	h := must.Get(f.inspectHost(t.Context(), false))(t)
 	defer h.close()
 	f.Renew = []string{"nginx"}
-	for changesConfig, want := range map[bool]string{false: "", true: "RestartUnit EnableUnitFiles"} {
+	for changesConfig, want := range map[bool]string{false: "", true: "EnableUnitFiles RestartUnit"} {
 		must.OK(t, f.restartRenewer(t.Context(), h, &plan{rawDocument: h.document, change: change{changesConfig: changesConfig}}, a))
 		wantCalls(t, f.systemd, want)
 	}
