@@ -10,6 +10,7 @@ import (
 	"encoding/asn1"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/go-tpm/tpm2"
 
@@ -138,7 +139,7 @@ func (p *Prover) ekFromNV(ctx context.Context) (*endorsementKey, error) {
 	case ek == nil && len(readErrs) == 0:
 		return nil, p.noCertificateError()
 	case ek == nil:
-		return nil, &errhint.Error{Err: errors.Join(readErrs...), Hint: p.unreadableEKHint(ctx)}
+		return nil, &errhint.Error{Err: errors.Join(readErrs...), Hint: p.unreadableEKHint(ctx, readErrs)}
 	case len(readErrs) > 0 && p.config.Log != nil:
 		p.config.Log.Warn("using another endorsement key, because a certificate in the TPM cannot be read", "ek", ek.keyType.name, "cause", errors.Join(readErrs...))
 	}
@@ -179,10 +180,14 @@ func (p *Prover) readEKCertificate(ctx context.Context, keyType ekType) (*endors
 }
 
 // unreadableEKHint returns a hint that suggests a different configuration when the selected EK's
-// certificate cannot be read.
-func (p *Prover) unreadableEKHint(ctx context.Context) string {
+// certificate cannot be read. It returns "" unless the TPM is known to have a certificate.
+func (p *Prover) unreadableEKHint(ctx context.Context, readErrs []error) string {
 	if alternative, _, err := p.firstCertifiedEK(ctx, ekTypes); err == nil && alternative != nil {
 		return fmt.Sprintf("set ek = %q in [tpm], because this TPM also has a certificate for that endorsement key", alternative.keyType.name)
+	}
+	hasIndex := slices.ContainsFunc(readErrs, func(err error) bool { return !errors.Is(err, tpm.ErrIndexLookup) })
+	if !hasIndex {
+		return ""
 	}
 	return `set ek_certificate = "none" in [tpm]. OpenBao then accepts this host only if an operator lists its TPM ID with allow_uncertified_ek`
 }

@@ -76,3 +76,15 @@ func TestUnreadableEKHintSuggestsAlternative(t *testing.T) {
 		installP256Certificate(t, h.sim)
 	}
 }
+
+func TestTPMThatRefusesCommandsGetsNoAdviceAboutItsEK(t *testing.T) {
+	testenv.Require(t, testenv.Swtpm())
+	const badOrdinalOfTPM12 = 0xa
+	for _, code := range []tpm2.TPMRC{tpm2.TPMRCInitialize, tpm2.TPMRCFailure, badOrdinalOfTPM12} {
+		h := newTestHost(t, tpmsim.Start(t))
+		h.config.Device = h.sim.Interpose(t, func([]byte) []byte { return tpmsim.Refusal(uint32(code)) })
+		if _, err := h.challengeRequest(t); err == nil || errhint.Of(err) != "" {
+			t.Errorf("%#x: got %v, with the hint %q", uint32(code), err, errhint.Of(err))
+		}
+	}
+}

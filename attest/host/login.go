@@ -75,6 +75,9 @@ func (p *Prover) Login(ctx context.Context, claim Claim, challenge *attest.Chall
 // mayBeKeyProblem reports whether err could be caused by a wrong or outdated EK or AK. It returns
 // false if err is known to have a different cause, or if ctx is done.
 func mayBeKeyProblem(ctx context.Context, err error) bool {
+	if tpm.NeedsPowerCycle(err) {
+		return false
+	}
 	for _, unrelatedErr := range []error{tpm.ErrNoResponse, tpm.ErrBusy, ErrEventLog, ErrPCRChanged, ErrStorage, errFetchTicket} {
 		if errors.Is(err, unrelatedErr) {
 			return false

@@ -113,6 +113,8 @@ func tpmHint(err error) string {
 		return "run omen-agent as root, or as a user with access to the TPM device"
 	case errors.Is(err, host.ErrNoAnswer):
 		return "the TPM stopped responding during a command; try again. If this happens again, power-cycle the machine"
+	case tpm.NeedsPowerCycle(err):
+		return "the TPM was not started, or has failed. If it keeps refusing commands, power-cycle the machine"
 	case errors.Is(err, host.ErrNoCertificate):
 		return noEKCertificateHint
 	case errors.Is(err, host.ErrEKMismatch):

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-tpm/tpm2"
+
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/agent"
 )
@@ -22,6 +24,8 @@ func TestTPMErrorsHaveHints(t *testing.T) {
 	}{
 		{host.ErrBusy, agent.StepTPM, exitTPM, "another program is using the TPM"},
 		{host.ErrNoAnswer, agent.StepTPM, exitTPM, "power-cycle"},
+		{tpm2.TPMRCInitialize, agent.StepTPM, exitTPM, "power-cycle"},
+		{tpm2.TPMRCFailure, agent.StepTPM, exitTPM, "power-cycle"},
 		{host.ErrAuth, agent.StepTPM, exitTPM, "owner_auth_file"},
 		{host.ErrStorage, agent.StepKey, exitIssuing, "omen-agent renew"},
 		{host.ErrState, agent.StepKey, exitIssuing, "omen-agent prepare-update"},

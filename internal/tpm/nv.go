@@ -94,7 +94,7 @@ func (t *TPM) readIndex(ctx context.Context, index tpm2.TPMHandle) ([]byte, erro
 		return nil, fmt.Errorf("NV index 0x%08x: %w", uint32(index), ErrNoCertificate)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read NV index 0x%08x: %w", uint32(index), err)
+		return nil, fmt.Errorf("%w 0x%08x: %w", ErrIndexLookup, uint32(index), err)
 	}
 	content, err := t.readNV(ctx, index, response)
 	if err != nil {

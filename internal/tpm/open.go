@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/gofrs/flock"
+	"github.com/google/go-tpm/tpm2"
 	"golang.org/x/sys/unix"
 )
 
@@ -67,7 +68,15 @@ var (
 	// ErrNoResponse means that a command timed out, or that the connection was lost during a command.
 	// The connection cannot be used afterwards.
 	ErrNoResponse = errors.New("the TPM does not respond")
+	// ErrIndexLookup means that the TPM has not said whether an NV index exists.
+	ErrIndexLookup = errors.New("look up NV index")
 )
+
+// NeedsPowerCycle reports whether err comes from a TPM that refuses every command, because the firmware has
+// not started it or its self-test has failed.
+func NeedsPowerCycle(err error) bool {
+	return errors.Is(err, tpm2.TPMRCInitialize) || errors.Is(err, tpm2.TPMRCFailure)
+}
 
 // A TPM is an open connection to a TPM, as returned by [Open]. It is safe for concurrent use, and
 // sends one command at a time.
