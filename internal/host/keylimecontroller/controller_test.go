@@ -6,12 +6,14 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/bao"
 )
 
 func TestFailedReadChangesNothing(t *testing.T) {
@@ -24,6 +26,18 @@ func TestFailedReadChangesNothing(t *testing.T) {
 		"new-settings registrar-omits-list":     "poll-failed",
 		"new-settings registration-unreadable":  "attested refused",
 	})
+}
+
+func TestAttestationAlarmSaysThatOpenBaoIsUnavailable(t *testing.T) {
+	f := runScenario(t, "violation")
+	for _, kind := range []bao.Kind{bao.KindSealed, bao.KindUnreachable, bao.KindRefused} {
+		f.readErr = &bao.Error{Kind: kind}
+		f.poll()
+		alarms := f.controller.lapses.alarms()
+		if len(alarms) != 1 || strings.Contains(alarms[0].Reason, "OpenBao is sealed") != (kind != bao.KindRefused) {
+			t.Errorf("%v: got %v", kind, alarms)
+		}
+	}
 }
 
 func TestQuarantineNeedsSecondPollWithViolation(t *testing.T) {

@@ -46,6 +46,7 @@ type lapseTracker struct {
 
 	expectsVerifier bool // false on a tenant's host whose verifier is not known to be in use
 	unansweredPolls int  // polls since the verifier last responded
+	lacksOpenBao    bool // whether OpenBao was unavailable at the last poll
 }
 
 // trackLapses records the hosts that this poll has found to be unattested. Only counted polls use up
@@ -180,6 +181,9 @@ func (t *lapseTracker) alarms() (alarms []agent.Alarm) {
 		reason := "Keylime does not attest " + joinFirstFew(hosts, ", ")
 		if len(hosts) > maxListed {
 			reason += fmt.Sprintf(" (%d hosts)", len(hosts)) // so that each further host causes a notification
+		}
+		if t.lacksOpenBao {
+			reason += ". OpenBao is sealed or unavailable, and Omen cannot resume attestation without it"
 		}
 		alarms = append(alarms, agent.Alarm{Kind: agent.AlarmAttestation, Level: alarm.Warning, Reason: reason})
 	}

@@ -4,6 +4,7 @@ package keylimecontroller
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"funlab.casa/omen/attest/quarantine"
@@ -72,6 +73,8 @@ func (c *Controller) readFleet(ctx context.Context) *keylimestate.Fleet {
 		c.log.Warn("cannot read the list of hosts to attest from OpenBao", "error", err)
 	}
 	c.readFailed = err != nil
+	baoErr, isFromOpenBao := errors.AsType[*bao.Error](err)
+	c.lapses.lacksOpenBao = isFromOpenBao && baoErr.Retryable()
 	return fleet
 }
 
