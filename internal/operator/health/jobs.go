@@ -17,7 +17,15 @@ func (c *checker) checkJobs() {
 		if unit == jobs.StatusUnit {
 			c.addGlobalFinding(Problem, StepJob, nil, "%s could not send its last alert, and tries again at its next run.", unit).withHint(hint)
 		} else {
-			c.addGlobalFinding(Problem, StepJob, nil, "The last run of %s has failed.", unit).withHint(hint)
+			c.addGlobalFinding(Problem, StepJob, nil, "The last run of %s has failed.", unit).withHint(hint + retryHint(unit))
 		}
 	}
+}
+
+// retryHint returns how to repeat a job, if that is harmless.
+func retryHint(unit string) string {
+	if unit != jobs.BackupUnit {
+		return ""
+	}
+	return "\nTo try again, run: " + termsafe.Command("systemctl", "start", unit)
 }

@@ -16,6 +16,9 @@ import (
 // StatusUnit runs the fleet check.
 const StatusUnit = "omen-status.service"
 
+// BackupUnit takes a snapshot of OpenBao.
+const BackupUnit = "omen-backup.service"
+
 const (
 	statusStateDir = "/var/lib/omen-status"
 	// alertMarker exists if the last alert was lost. The state of StatusUnit cannot show that, because the
@@ -25,7 +28,7 @@ const (
 
 // jobs pairs each unit with the unit that is enabled or active if the job is turned on.
 var jobs = []struct{ unit, trigger string }{
-	{"omen-backup.service", "omen-backup.timer"},
+	{BackupUnit, "omen-backup.timer"},
 	{"omen-updates.service", "omen-updates.timer"},
 	{"omen-auto-unseal.service", "omen-auto-unseal.service"}, // OpenBao's unit wants it
 	{StatusUnit, "omen-status.timer"},
