@@ -51,7 +51,7 @@ func (c *checker) addAlarm(h *host, a report.Alarm) *Finding {
 }
 
 // noteAlarmAboutOpenBao covers an alarm about records that the other checks read themselves. If those checks
-// have found nothing, the alarm is outdated, or is about a host outside the snapshot.
+// have found nothing, the alarm is outdated, or is about a host that they have not seen.
 func (c *checker) noteAlarmAboutOpenBao(h *host, kind string) *Finding {
 	reportsIt := func(f *Finding) bool { return f.Step == StepKeylime }
 	if kind == alarm.KindLoginKey {
@@ -60,5 +60,19 @@ func (c *checker) noteAlarmAboutOpenBao(h *host, kind string) *Finding {
 	if slices.ContainsFunc(c.findings, reportsIt) {
 		return nil
 	}
+	if c.disprovesAlarm(h, kind) {
+		return nil
+	}
 	return c.addHostNote(h, "The host's last report has the alarm "+kind+".")
+}
+
+// disprovesAlarm reports whether the snapshot has current records of all hosts that the alarm may be about.
+func (c *checker) disprovesAlarm(h *host, kind string) bool {
+	if !c.HasAllHosts || c.Keylime == nil || c.Keylime.Outage() != nil {
+		return false
+	}
+	if kind == alarm.KindAttestation { // OpenBao has no records of a second verifier
+		return c.Keylime.Poll.By == h.Name
+	}
+	return kind == alarm.KindRestriction
 }

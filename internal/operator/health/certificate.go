@@ -3,6 +3,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/condition"
@@ -18,6 +19,7 @@ func (c *checker) checkCertificates(h *host) {
 		c.add(Problem, StepSign, h.Name, "The host reports certificates, but has no PKI role that this token can see.").withCommand(runline.Apply())
 	}
 	_, renewalFails := h.LastReport().Alarm(alarm.KindRenewal)
+	var expired []*Finding
 	for _, cert := range h.Certificates {
 		if c.isLeftoverRole(h, cert) {
 			c.add(NotChecked, StepSign, h.Name, `Neither the host nor %s uses the PKI role %s. "omen apply --prune" removes it.`, c.File.File, cert.Role).isNote = true
@@ -26,8 +28,14 @@ func (c *checker) checkCertificates(h *host) {
 		if h.IsWithheld(cert) {
 			continue
 		}
-		for _, code := range cert.Conditions(c.Time) {
-			c.addCondition(h, cert, code).Condition = condition.ID{Code: code, Name: cert.Name}
+		codes := cert.Conditions(c.Time)
+		for _, code := range codes {
+			f := c.addCondition(h, cert, code)
+			f.Condition = condition.ID{Code: code, Name: cert.Name}
+			f.isRepeated = code == condition.NotServed && slices.Contains(codes, condition.Expired)
+			if code == condition.Expired {
+				expired = append(expired, f)
+			}
 			h.explainedAlarms = append(h.explainedAlarms, alarmByCondition[code])
 		}
 		if renewalFails && cert.UninstalledSerial != "" {
@@ -37,6 +45,20 @@ func (c *checker) checkCertificates(h *host) {
 			c.compareWithRole(h, cert)
 		}
 	}
+	mergeExpired(expired)
+}
+
+// mergeExpired lets the first finding about a host's expired certificates name the others.
+func mergeExpired(findings []*Finding) {
+	if len(findings) < 2 {
+		return
+	}
+	var names []string
+	for _, f := range findings[1:] {
+		f.isRepeated = true
+		names = append(names, f.Condition.Name)
+	}
+	findings[0].Message += " Also expired: " + strings.Join(names, ", ") + "."
 }
 
 // alarmByCondition holds the alarm that a host raises for a condition of its certificate.

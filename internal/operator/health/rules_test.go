@@ -30,6 +30,42 @@ func describe(r *Report) (lines []string) {
 	return lines
 }
 
+func TestExpiredCertificatesOfHostShareOneLine(t *testing.T) {
+	f := newFixture(t)
+	f.cert.NotAfter = f.Time.Add(-time.Hour)
+	f.cert.Observed = observed.NotInUse
+	second := *f.cert
+	second.Name = "postfix"
+	f.web.Certificates = append(f.web.Certificates, &second)
+	f.web.Report.Certificates = append(f.web.Report.Certificates, report.Certificate{Name: second.Name})
+	r := Assess(f.Snapshot, f.file)
+	shown := slices.DeleteFunc(slices.Clone(r.Findings), (*Finding).IsRepeated)
+	if len(r.Findings) != 4 || len(shown) != 1 || !strings.HasSuffix(shown[0].Message, "Also expired: postfix.") {
+		t.Errorf("%d findings are shown of %q", len(shown), describe(r))
+	}
+}
+
+func TestOutdatedAttestationAlarmIsOmittedOnlyWithAllResults(t *testing.T) {
+	for name, tc := range map[string]struct {
+		kind, poller string
+		hasAllHosts  bool
+		wantFindings int
+	}{
+		"all results":       {"attestation", "web", true, 0},
+		"some hosts":        {"attestation", "web", false, 1},
+		"another verifier":  {"attestation", "db", true, 1},
+		"ended restriction": {"restriction", "db", true, 0},
+	} {
+		f := newFixture(t)
+		f.raise(tc.kind, "warning")
+		f.Keylime.Poll.By = tc.poller
+		f.HasAllHosts = tc.hasAllHosts
+		if r := Assess(f.Snapshot, f.file); len(r.Findings) != tc.wantFindings {
+			t.Errorf("%s: %q", name, describe(r))
+		}
+	}
+}
+
 func TestHealthyFleetHasNoFindings(t *testing.T) {
 	f := newFixture(t)
 	if r := Assess(f.Snapshot, f.file); !r.OK || r.Healthy != 1 || len(r.Findings) > 0 {
