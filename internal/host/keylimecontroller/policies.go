@@ -164,7 +164,7 @@ func (k *keylimeClient) runtimePolicyNames(ctx context.Context) ([]string, error
 //
 // A policy that was given as a file must be copied, because the verifier stores it under the
 // agent's UUID and deletes it with the agent. A named policy cannot be preserved, because the
-// verifier does not reveal its name. Only fleet.toml can supply a replacement for it.
+// verifier does not reveal its name. Only fleet.toml or an earlier copy can replace it.
 func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bool) (keylimestate.Policies, error) {
 	var manual keylimestate.Policies
 	policy, err := parseTPMPolicy(h.agent.TPMPolicy)
@@ -191,8 +191,10 @@ func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bo
 	switch {
 	case probe.NotFound(err) && h.Settings.Policy != "":
 		return manual, nil
+	case probe.NotFound(err) && h.binding != nil && h.binding.ManualPolicies.Runtime != "":
+		return manual, nil // the caller restores the policy that was kept earlier
 	case probe.NotFound(err):
-		return manual, blockedErrorf(keylimestate.CauseManualPolicies, "it uses a named runtime policy, and the verifier does not reveal which")
+		return manual, blockedErrorf(keylimestate.CauseNoPolicy, "it uses a named runtime policy, and the verifier does not reveal which")
 	case err != nil:
 		return manual, blockedErrorf(keylimestate.CauseManualPolicies, "cannot copy its runtime policy: %w", err)
 	}

@@ -22,7 +22,7 @@ func TestMigrationStopsUnlessPoliciesCanBeKept(t *testing.T) {
 
 		"by-hand uses-ima runtime-file":                   "pending COPY-RUNTIME DELETE ADD",
 		"by-hand uses-ima runtime-file copy-exists":       "pending COPY-RUNTIME DELETE ADD",
-		"by-hand uses-ima":                                "attested own-policies",
+		"by-hand uses-ima":                                "attested no-policy",
 		"by-hand uses-ima empty-runtime-file":             "attested own-policies",
 		"by-hand uses-ima policy runtime-unreadable":      "attested own-policies",
 		"by-hand uses-ima policy runtime-file copy-fails": "attested own-policies COPY-RUNTIME",
@@ -75,5 +75,18 @@ func TestCurrentPCRValuesOverrideKeptValues(t *testing.T) {
 	got, err := restoreDroppedPolicies(current, keylimestate.Policies{TPM: `{"15":["00"],"mask":"0x8000"}`})
 	if got != current || err != nil {
 		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+// After a rollback, the operator has updated the agent with the kept policy's name, or has forgotten it.
+func TestSecondMigrationRestoresKeptRuntimePolicy(t *testing.T) {
+	for _, update := range []string{"no-marker uses-ima", "no-marker"} {
+		f := runScenario(t, "copy-exists "+update)
+		f.web().Binding.ManualPolicies.Runtime = runtimePolicyCopy
+		f.web().Settings.Revision++
+		f.poll()
+		if got := f.agent().RuntimePolicy; got != runtimePolicyCopy {
+			t.Errorf("%s: got the policy %q, and the outcome %q", update, got, f.outcome())
+		}
 	}
 }
