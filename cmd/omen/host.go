@@ -156,6 +156,9 @@ func keylimeLines(a *keylimestatus.Attestation, findings []*health.Finding) []st
 		state += ", agent " + a.UUID
 	}
 	lines := []string{state}
+	if a.Kept != "" {
+		lines = append(lines, "with "+a.Kept)
+	}
 	if a.Limit > 0 {
 		lines = append(lines, fmt.Sprintf("require_attestation = %q is in force", fleet.FormatLifetime(time.Duration(a.Limit)*time.Second)))
 	}

@@ -76,6 +76,18 @@ func (f *keylimeFleet) reportNode(state keylimestate.State, findings keylimestat
 	f.send(keylimestate.Report{Hosts: []keylimestate.Update{{Host: "node", Binding: binding, Status: status}}}, keylimestate.CurrentFormat)
 }
 
+func TestKeptBootAndPCRPoliciesAreNamed(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.reportNode(keylimestate.Attested, keylimestate.Findings{Drifted: true})
+	record := f.nodeRecord()
+	record.Binding.ManualPolicies = keylimestate.Policies{Boot: "omen-kept-1", TPM: `{"15":["00"],"mask":"0x8000"}`}
+	f.send(keylimestate.Report{Hosts: []keylimestate.Update{{Host: "node", Binding: record.Binding, Status: record.Status}}}, keylimestate.CurrentFormat)
+	const kept = `the kept boot policy "omen-kept-1" and the kept values of PCR 15`
+	runOmenLine(t, "host node").expect(0, "with "+kept)
+	runOmenLine(t, "status").expect(10, "restores "+kept+". To drop")
+	f.omen("apply -y").expect(0, "apply "+kept)
+}
+
 func TestApplyCorrectsDriftButKeepsViolation(t *testing.T) {
 	f := newKeylimeFleet(t)
 	f.reportNode(keylimestate.Attested, keylimestate.Findings{Checks: keylimestate.ChecksIdentity, Drifted: true})

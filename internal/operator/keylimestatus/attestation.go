@@ -24,6 +24,7 @@ type Attestation struct {
 	// runtime policy that the verifier enforces, if its name is known
 	Policy string `json:"policy,omitempty"`
 	Detail string `json:"detail,omitempty"` // description of the problem, if any
+	Kept   string `json:"-"`                // see [KeptPolicies]
 
 	Hint    string `json:"remedy,omitempty"`
 	Command string `json:"command,omitempty"`
@@ -184,7 +185,7 @@ func (index *Attestations) ForHost(host string, hasAgent bool) *Attestation {
 		return outage
 	}
 	e := attestationExplainer{Record: record, host: host, active: index.byName[host].Active, isRequired: isRequired}
-	a := &Attestation{State: e.state(), UUID: record.Status.UUID, Checks: record.Status.Checks, Policy: record.Status.Policy}
+	a := &Attestation{State: e.state(), UUID: record.Status.UUID, Checks: record.Status.Checks, Policy: record.Status.Policy, Kept: KeptPolicies(record)}
 	if record.Status.IMA == keylimestate.IMANoPrograms {
 		a.Checks = keylimestate.ChecksIdentity
 	}

@@ -20,6 +20,9 @@ func (e attestationExplainer) explainAttested(a *Attestation) {
 		a.Detail = "the Keylime agent was updated by hand, or a database was restored, so the host is now " + a.String()
 		a.Severe = true
 		a.setHint("Apply the fleet file again.", runline.Apply())
+		if a.Kept != "" {
+			a.Hint += " That also restores " + a.Kept + ". " + DropKeptHint
+		}
 	case e.Status.IMA == keylimestate.IMANoPrograms:
 		a.Detail = "the host has a runtime policy, but its IMA log lists no programs, so any program passes"
 		a.Severe = true

@@ -146,6 +146,9 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 	default:
 		return step
 	}
+	if kept := keylimestatus.KeptPolicies(stored); kept != "" {
+		step.announce(aboutRecords, "apply %s", kept)
+	}
 	if desired.Reset && hasFailed {
 		step.announce(aboutRecords, "clear the failed attestation")
 	}
