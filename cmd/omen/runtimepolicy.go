@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 
 	"funlab.casa/omen/internal/operator/runtimepolicy"
@@ -168,4 +169,10 @@ func printPolicyReport(w io.Writer, r runtimepolicy.Report) {
 		extent = "a part of the"
 	}
 	termsafe.Fprintf(w, "Runtime policy %q lacks %d of %d entries in %s host's unverified IMA log.\n", r.Policy, len(r.Missing), r.Entries, extent)
+	if slices.ContainsFunc(r.Missing, func(m runtimepolicy.Missing) bool { return m.Name == runtimepolicy.BootAggregate }) {
+		termsafe.Fprintf(w, "%s\n", bootAggregateHint)
+	}
 }
+
+const bootAggregateHint = `boot_aggregate changes with the kernel and the firmware. If you trust this boot, add its digest or exclude the entry: ` +
+	`see "Install a new kernel" in /usr/share/doc/omen/docs/keylime.md`

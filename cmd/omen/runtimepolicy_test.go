@@ -18,3 +18,13 @@ func TestPolicyReportEscapesNames(t *testing.T) {
 		}
 	}
 }
+
+func TestPolicyReportExplainsBootAggregate(t *testing.T) {
+	for name, want := range map[string]bool{"boot_aggregate": true, "/usr/bin/true": false} {
+		var output strings.Builder
+		printPolicyReport(&output, runtimepolicy.Report{Missing: []runtimepolicy.Missing{{Name: name, Reason: "changed"}}})
+		if strings.Contains(output.String(), bootAggregateHint) != want {
+			t.Errorf("%s: got %q", name, &output)
+		}
+	}
+}

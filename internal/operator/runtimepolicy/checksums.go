@@ -91,7 +91,7 @@ func (l allowlist) addListedFile(e entry) error {
 	switch {
 	case strings.HasPrefix(e.path, "/"):
 		return l.add(e.digest, installedPaths(e.path)...)
-	case strings.HasPrefix(e.path, "memfd:"):
+	case strings.HasPrefix(e.path, "memfd:"), e.path == BootAggregate:
 		return l.add(e.digest, e.path)
 	}
 	return errhint.Errorf("list each file under the path that it has on the hosts", "%q is not an absolute path", e.path)

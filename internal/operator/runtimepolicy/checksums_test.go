@@ -30,6 +30,15 @@ func TestEditedChecksumListGivesSameEntries(t *testing.T) {
 	}
 }
 
+func TestBootAggregateIsAllowedByItsDigest(t *testing.T) {
+	digest := strings.Repeat("ab", 32)
+	got := allowlist{}
+	must.OK(t, got.addChecksums(strings.NewReader(digest+"  boot_aggregate")))
+	if excludes := (rules{}).excludesFor(got); len(got) != 1 || !got[entry{digest: digest, path: "boot_aggregate"}] || len(excludes) > 0 {
+		t.Errorf("got %v, and the exclusions %q", got, excludes)
+	}
+}
+
 func TestOutputOfSha256sumIsReadFromPipe(t *testing.T) {
 	testenv.Require(t, testenv.Program("sha256sum"))
 	dir := t.TempDir()

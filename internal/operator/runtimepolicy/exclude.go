@@ -12,8 +12,11 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// bootAggregate excludes the first entry of a log, which differs between hosts and kernels.
-const bootAggregate = `boot_aggregate$`
+// BootAggregate is the name of the first entry of a log, which differs between hosts and kernels.
+const BootAggregate = "boot_aggregate"
+
+// bootAggregate is the exclusion of [BootAggregate].
+const bootAggregate = BootAggregate + "$"
 
 // toolExcludes maps each tool that runs files under random names to their exclusion. Only root can
 // write to these directories. The files in dist/ima make mkinitramfs and dracut use them.
