@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"net/netip"
 	"net/url"
 	"os"
@@ -142,6 +143,25 @@ func checkAgentAddresses(env *checkEnv, survey *install.AgentSurvey) []Result {
 		}
 	}
 	return resultsOr(results, okResult("", "its registrar is %q", registrar))
+}
+
+// unreachableRegistrar explains why a pull agent runs but does not listen, which it does only after it has
+// registered. It returns nil for other services, and unless the registrar is known not to respond.
+func unreachableRegistrar(ctx context.Context, env *checkEnv, s install.Surveyed) []Result {
+	if s.Profile != keylime.Agent {
+		return nil
+	}
+	survey, err := env.certificateSets()[0].SurveyAgent(ctx) // Keylime's set is the first
+	if err != nil || survey == nil {
+		return nil
+	}
+	host := strings.Trim(survey.Settings.Get("registrar_ip", defaultAgentAddress), "[]")
+	address := net.JoinHostPort(host, survey.Settings.Get("registrar_port", "8890"))
+	if err = waitListening(ctx, address); err == nil {
+		return nil
+	}
+	return problemResult(s.Address, "check that the registrar is running, that registrar_ip in the Keylime agent's configuration names it, and that no firewall is in between",
+		"%s is not listening there, because its registrar at %s does not respond: %v", s.Service, address, err)
 }
 
 // checkLocalServer warns if a Keylime setting points to a port on this host, but nothing listens on

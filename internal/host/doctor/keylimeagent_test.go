@@ -32,6 +32,19 @@ func (h *testHost) writeAgentConf(text string) {
 	h.writeFile("etc/keylime/agent.conf", "[agent]\nport = 1\n"+text, 0o644)
 }
 
+func testPortOfUnregisteredAgent(t *testing.T) {
+	h := newKeylimeAgentHost(t, keylime.Agent)
+	agent := exec.CommandContext(t.Context(), "/bin/sleep", "3600")
+	must.OK(t, agent.Start())
+	t.Cleanup(func() { _ = agent.Wait() }) // canceling the test's context kills the process
+	h.writeFile("run/agent.pid", fmt.Sprintln(agent.Process.Pid), 0o644)
+	registrar := must.Get(net.Listen("tcp", "127.0.0.1:0"))(t)
+	h.writeAgentConf(fmt.Sprintf("registrar_port = %d\n", registrar.Addr().(*net.TCPAddr).Port))
+	h.wantResult("ports", Problem, "is running, but not listening there")
+	must.OK(t, registrar.Close())
+	h.wantResult("ports", Problem, "its registrar at "+registrar.Addr().String()+" does not respond")
+}
+
 var keylimeAgentCheckTests = map[string]func(*testing.T){
 	"keylime-units": func(t *testing.T) {
 		h := newHostWithoutTPM(t)

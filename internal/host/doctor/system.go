@@ -81,13 +81,21 @@ func checkPorts(ctx context.Context, env *checkEnv) []Result {
 		if s.Missing != nil || s.Alive != nil || s.Address == "" {
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(ctx, listenTimeout)
-		defer cancel()
-		if err := probe.WaitListening(ctx, s.Address, nil); err != nil {
-			return problemResult(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
+		err := waitListening(ctx, s.Address)
+		if err == nil {
+			return okResult(s.Address, "%s is listening", s.Service)
 		}
-		return okResult(s.Address, "%s is listening", s.Service)
+		if results := unreachableRegistrar(ctx, env, s); results != nil {
+			return results
+		}
+		return problemResult(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
 	})
+}
+
+func waitListening(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, listenTimeout)
+	defer cancel()
+	return probe.WaitListening(ctx, address, nil)
 }
 
 // Minimum free space and inodes. They are enough for three generations of a certificate set with
