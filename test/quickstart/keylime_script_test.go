@@ -7,9 +7,14 @@
 package quickstart
 
 import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -41,14 +46,33 @@ func TestMigrateFromScriptWithMTLS(t *testing.T) {
 func (s *scriptSite) migrate() {
 	s.recordAttestations(testnet.AgentUUID)
 	s.mustRun("sed -i s/BAO_SKIP_VERIFY=true// .profile") // each command of a page reads this file again
-	s.follow("1. Set up OpenBao", "2. Install Keylime's units", "3. Write fleet.toml", "4. Switch to Omen")
+	s.follow("1. Set up OpenBao", "2. Install Keylime's units", checkSection)
+	s.mustRun("echo 'export BAO_CACERT=/opt/openbao/tls/tls.crt' >>.profile") // for later shells
+	s.wantCheckToFail("/etc/omen-agent/agent.toml", "no TPM found")           // the file names the software TPM
+	s.wantCheckToFail(".ssh/known_hosts", "Host key verification failed")
+	s.waitForAttestations(testnet.AgentUUID)
+	s.follow("4. Switch to Omen")
 	s.waitForAttestations(testnet.AgentUUID)
 	if gap := s.longestAttestationGap(); gap >= 4*time.Minute {
 		s.t.Errorf("attestation paused for %s", gap)
 	}
 	s.t.Log(s.node.mustRun("journalctl --unit=keylime_agent --grep=activated"), "\nattested at:", s.mustRun(`uniq attestations | tail | xargs -I{} date +%T -d @{}`))
-	s.mustRun("echo 'export BAO_CACERT=/etc/openbao/tls.crt' >>.profile") // for later shells
 	s.wantMigrated()
+}
+
+const (
+	scriptGuide  = "docs/migrate.md#migrate-from-a-renewal-script-with-a-token"
+	checkSection = "3. Write fleet.toml and check"
+)
+
+// wantCheckToFail runs the guide's last command before it stops Keylime, while a file is missing.
+func (s *scriptSite) wantCheckToFail(file, wantError string) {
+	s.t.Helper()
+	blocks := mdtest.ParseBlocks(string(must.Get(mdtest.ReadPage(filepath.Join(s.tools.Module, scriptGuide)))(s.t)))
+	i := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return b.Section == checkSection && b.Lang == "console" })
+	check := must.Get(mdtest.ParseExchanges(blocks[i].Text))(s.t)[0].Command
+	check = strings.ReplaceAll(check, "192.0.2.11", hostAddress(s.node.name))
+	s.expect(0, fmt.Sprintf("mv %[1]s missing; ! { %[2]s; } 2>&1; code=$?; mv missing %[1]s; exit $code", file, check), wantError)
 }
 
 func (s *scriptSite) rollBackAndFinish() {
@@ -58,16 +82,18 @@ func (s *scriptSite) rollBackAndFinish() {
 		h.expect(0, "sha256sum --check certs.sha256 && systemctl is-active renew-keylime-certs.timer")
 	}
 
-	isManaged := "(" + verifierAgentCommand + testnet.AgentUUID + ") | grep -q omen_keys"
-	s.applyCommand = "omen apply bao node1 && until " + isManaged + "; do omen apply; sleep 2; done && omen apply"
+	s.applyCommand = "omen apply bao node1"
 	s.follow("4. Switch to Omen", "5. Retire the script and its token")
+	s.expect(0, verifierAgentCommand+testnet.AgentUUID, "omen_keys")
 	s.expect(2, "bao write auth/token/lookup token="+s.token, "bad token")
 	s.expect(2, "bao read pki_int/roles/keylime-services", "No value found")
 	for _, h := range s.hosts() {
 		h.expect(1, "grep -rlF "+s.token+" /etc /usr/local /var/lib/omen-agent")
 	}
+	s.mustRun("bao write pki_int/revoke certificate=@/var/lib/omen-agent/keylime/gen-000000/verifier.crt && bao read pki_int/crl/rotate")
 	s.mustRun("omen renew bao node1")
 	s.wantMigrated()
+	s.repairReinstalledAgent()
 
 	s.node.powerOff()
 	must.OK(s.t, s.PowerOff())
@@ -75,6 +101,19 @@ func (s *scriptSite) rollBackAndFinish() {
 	s.boot()
 	s.node.powerOn()
 	s.waitForSuccess("bao operator unseal " + s.unsealKey)
+	s.wantMigrated()
+}
+
+// repairReinstalledAgent takes the site's addresses from the Keylime agent, as its "make install" does.
+func (s *scriptSite) repairReinstalledAgent() {
+	const mainPID = "systemctl show --property=MainPID --value keylime_agent.service"
+	healthy := s.node.mustRun(mainPID)
+	s.mustRun("omen apply --yes node1")
+	if now := s.node.mustRun(mainPID); now != healthy {
+		s.t.Errorf("apply has restarted a healthy Keylime agent: process %s is now %s", healthy, now)
+	}
+	s.node.mustRun(`sed -Ei '/^(ip|contact_ip|registrar_ip) *=/d' /etc/keylime/agent.conf.d/20-site.conf && systemctl restart keylime_agent.service`)
+	s.mustRun("omen apply --yes node1 --wait 5m")
 	s.wantMigrated()
 }
 
@@ -95,7 +134,7 @@ func (s *scriptSite) wantMigrated() {
 func (s *scriptSite) follow(sections ...string) {
 	s.t.Helper()
 	s.runPage(s.node, page{
-		path: "docs/migrate.md#migrate-from-a-renewal-script-with-a-token", sections: sections,
+		path: scriptGuide, sections: sections,
 		values: map[string]string{
 			"keylime.example.test": scriptSiteDomain, "UNSEAL_KEY": s.unsealKey, "SCRIPT_TOKEN": s.token, "UUID": testnet.AgentUUID,
 			"omen apply": s.applyCommand,

@@ -21,12 +21,14 @@ import (
 
 const scriptSiteDomain = "keylime.funlab.casa"
 
-// selfSignedOpenBaoScript leaves an OpenBao that has no plugin directory, and a shell that skips TLS verification.
+// selfSignedOpenBaoScript leaves an OpenBao as from its package, with a nameless certificate and no plugin
+// directory, and a shell that skips TLS verification.
 const selfSignedOpenBaoScript = `set -e
+mkdir -p /opt/openbao/tls
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=OpenBao \
-	-addext subjectAltName=DNS:bao.example.test -keyout /etc/openbao/tls.key -out /etc/openbao/tls.crt
-sed -i /plugin_directory/d /etc/openbao/openbao.hcl
-sed -i '/^ExecStart/i Type=notify' /etc/systemd/system/openbao.service
+	-keyout /opt/openbao/tls/tls.key -out /opt/openbao/tls/tls.crt
+sed -i '/plugin_directory/d; s,/etc/openbao/tls,/opt/openbao/tls/tls,' /etc/openbao/openbao.hcl
+sed -i '/^ExecStart/i Type=notify\nExecReload=/bin/kill --signal HUP $MAINPID' /etc/systemd/system/openbao.service
 sed -i 's/BAO_CACERT=[^ ]*/BAO_SKIP_VERIFY=true/' .profile
 systemctl enable openbao.service network.service
 systemctl restart openbao.service`
