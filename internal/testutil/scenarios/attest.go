@@ -115,7 +115,7 @@ func WaitForQuarantine(ctx context.Context, env *Env) (string, error) {
 		return "", err
 	}
 	hosts, err := env.runAsOperator(ctx, 0, "omen hosts")
-	return rejection + "\n" + excerpt(hosts, testnet.Auth), err
+	return rejection + "\n" + linesAbout(hosts, testnet.Auth), err
 }
 
 // EndQuarantine reboots and enables host auth. It checks that the host is attested and can renew again.

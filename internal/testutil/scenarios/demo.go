@@ -40,6 +40,7 @@ func DemoParts() []Part {
 			{"The operator gives auth a secret, for as long as it is attested", RequireAttestation},
 			{"A user on auth stops the attestation, with a file name that Keylime can't read", StopAttestation},
 			{"auth reboots, is attested again, and gets its secret back", ResumeAttestation},
+			{"The fleet is healthy again", WaitForHealthyFleet},
 		}},
 	}
 }

@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -45,7 +47,7 @@ func StopAttestation(ctx context.Context, env *Env) (string, error) {
 		return "", err
 	}
 	hosts, err := env.waitForRestriction(ctx, true)
-	return hosts + "\nat its next check-in, auth deletes " + secretFile, err
+	return linesAbout(hosts, testnet.Auth) + "\nat its next check-in, auth deletes " + secretFile, err
 }
 
 // ResumeAttestation reboots host auth and adds it to the verifier again. It waits until the host has
@@ -58,8 +60,20 @@ func ResumeAttestation(ctx context.Context, env *Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	hosts, err := env.waitForRestriction(ctx, false)
-	return commandLine(output) + "\n" + hosts, err
+	_, err = env.waitForRestriction(ctx, false)
+	return commandLine(output), err
+}
+
+// WaitForHealthyFleet waits for spire's next report, which ends its alarms. A host sends at most one
+// report a minute.
+func WaitForHealthyFleet(ctx context.Context, env *Env) (status string, err error) {
+	deadline, cancel := context.WithTimeout(ctx, 3*time.Minute)
+	defer cancel()
+	err = wait.Poll(deadline, func(context.Context) (err error) {
+		status, err = env.runAsOperator(ctx, 0, "omen status")
+		return err
+	})
+	return status, err
 }
 
 // waitForRestriction waits until "omen hosts" shows that auth is restricted, or that it is not. It then
@@ -79,5 +93,5 @@ func (env *Env) waitForRestriction(ctx context.Context, want bool) (hosts string
 	if err == nil && env.Auth.Exists(secretFile) == want {
 		err = errors.New("the secret does not follow the restriction:\n" + result.Stdout + result.Stderr)
 	}
-	return excerpt(hosts, testnet.Auth), err
+	return hosts, err
 }

@@ -44,14 +44,7 @@ func commandLine(transcript string) string {
 // is a line with the indented lines that follow it. If no entry matches, excerpt returns the whole
 // transcript, so that a reworded message cannot make the demo hide its result.
 func excerpt(transcript, keyword string) string {
-	var entries []string
-	for line := range strings.Lines(transcript) {
-		if len(entries) > 1 && strings.HasPrefix(line, " ") {
-			entries[len(entries)-1] += line
-		} else {
-			entries = append(entries, line)
-		}
-	}
+	entries := splitEntries(transcript)
 	for _, entry := range entries[1:] {
 		unwrapped := strings.Join(strings.Fields(entry), " ")
 		if strings.Contains(unwrapped, keyword) {
@@ -59,4 +52,25 @@ func excerpt(transcript, keyword string) string {
 		}
 	}
 	return transcript
+}
+
+// linesAbout shortens a transcript of "omen hosts" to its command, and to the row and the findings of a host.
+func linesAbout(transcript, host string) string {
+	entries := splitEntries(transcript)
+	about := slices.DeleteFunc(entries[1:], func(entry string) bool { return !strings.HasPrefix(entry, host+" ") })
+	if len(about) == 0 {
+		return transcript
+	}
+	return entries[0] + strings.TrimSuffix(strings.Join(about, ""), "\n")
+}
+
+func splitEntries(transcript string) (entries []string) {
+	for line := range strings.Lines(transcript) {
+		if len(entries) > 1 && strings.HasPrefix(line, " ") {
+			entries[len(entries)-1] += line
+		} else {
+			entries = append(entries, line)
+		}
+	}
+	return entries
 }
