@@ -17,6 +17,7 @@ const (
 	lostLifetime    withdrawalKind = "lifetime"
 	lostRoleSetting withdrawalKind = "role setting"
 	lostTPM         withdrawalKind = "TPM"
+	lostExemption   withdrawalKind = "exemption from attestation"
 )
 
 // A withdrawal is a sentence of omen apply that says what a host can no longer do.
@@ -40,7 +41,7 @@ func planPatterns() map[withdrawalKind]string {
 	}
 }
 
-// resultPatterns leaves out Keylime, boot policies and other mounts. The fleet has none of them, so a
+// resultPatterns leaves out runtime policies, boot policies and other mounts. The fleet has none of them, so a
 // sentence about them is wrong.
 func resultPatterns(h *host) map[withdrawalKind]string {
 	role := `the PKI role pki_int/roles/` + h.Name + `\.(?P<profile>\S+) `
@@ -50,6 +51,7 @@ func resultPatterns(h *host) map[withdrawalKind]string {
 		lostLifetime:    role + `signs for at most (?P<value>\S+)`,
 		lostRoleSetting: role + `has (?P<field>\w+) = (?P<value>.+)`,
 		lostTPM:         `the previous TPM (?P<value>\S+)… is banned`,
+		lostExemption:   `attestation is required`,
 	}
 }
 

@@ -48,12 +48,16 @@ type file struct {
 	hookHasUnit   bool
 	newHostLabel  string // the first label of newHost's DNS name, or "" if the file lacks that host
 
+	hasKeylimeServers bool
+
 	// These fields apply to the first host.
 	extraNames []string // further labels of the certificate shop
 	secrets    []string
 	ttl        string
 	tpm        string
 	loginKey   string
+
+	requiresAttestation bool
 }
 
 // These slots of file.choices have names as their alternatives. The others have lines of TOML.
@@ -169,6 +173,12 @@ func (r *run) render(f file) string {
 	if f.newHostLabel != "" {
 		lines = append(lines, "[host."+newHost+"]", "ssh = 'root@"+r.hosts[0].Name+":1'", "nginx = '"+f.newHostLabel+"."+r.Domain+"'")
 	}
+	if f.hasKeylimeServers {
+		lines = append(lines, "[host."+keylimeServers+"]", "ssh = false", fmt.Sprintf("tpm = 'sha256-%064d'", 1))
+		for _, component := range []string{"verifier", "registrar", "tenant"} {
+			lines = append(lines, component+" = '"+keylimeServers+"."+r.Domain+"'")
+		}
+	}
 	for _, certificate := range []string{apps, shop, blog, store} {
 		if r.names(f, r.hosts[0], certificate) != nil {
 			lines = append(lines, "[profile."+f.profileName(certificate)+"]", r.renderProfile(certificate))
@@ -190,6 +200,9 @@ func (f file) renderSettings() []string {
 	}
 	if f.loginKey != "" {
 		lines = append(lines, "login_key = "+f.loginKey)
+	}
+	if f.requiresAttestation {
+		lines = append(lines, "push_agent = true", "attest = 'base'", "require_attestation = '2h'")
 	}
 	if f.tpm != "" {
 		lines = append(lines, "tpm = '"+f.tpm+"'")

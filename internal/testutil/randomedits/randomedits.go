@@ -53,6 +53,7 @@ func ShortSequence() []Step {
 		{"site-files", (*run).editOmensFiles},
 		{"pruned-service", (*run).pruneService},
 		{"revoked-host", (*run).revokeHost},
+		{"undone-edit", (*run).undoFailedEdit},
 	}
 }
 

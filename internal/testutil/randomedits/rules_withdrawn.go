@@ -27,6 +27,10 @@ func (r *run) checkWithdrawn(c *command) (messages []string) {
 				contradiction = "the observer does not know this sentence"
 			case w.kind == lostTPM:
 				contradiction = r.checkBan(h, w.value, refusal)
+			case w.kind == lostExemption:
+				if r.readConditions(h)["requirement"] == "" {
+					contradiction = "OpenBao has no requirement"
+				}
 			case refusal == "": // a host without a token has no permissions
 				contradiction = s.try(w)
 			}
