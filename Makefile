@@ -58,7 +58,7 @@ demo: root demo-servers build ## install the demo's dependencies and run the dem
 quick: ## run the short tests, which need only Go
 	@$(GO) test -short ./...
 
-test: root servers build ## run the tests (needs root; about ten minutes on two cores, after make demo)
+test: root servers build ## run the tests (needs root; 10 to 15 minutes on two cores, after make demo)
 	@$(BUILD) -o bin/ ./test/cmd/demo ./test/cmd/fake-keylime-agent
 	@test/run.sh
 

@@ -27,6 +27,8 @@ set -euo pipefail
 umask 022
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
+# shellcheck source=test/setup/apt.sh
+source "$root/test/setup/apt.sh"
 cache=${OMEN_CACHE:-/var/cache/omen}
 packages=(mmdebstrap systemd-container util-linux dnf) # test/install reads the rpm repository with dnf
 wanted=("$@")
@@ -70,8 +72,8 @@ install_packages() {
     [ "${#missing[@]}" -gt 0 ] || return 0
     echo "debian-root: installing ${missing[*]}"
     export DEBIAN_FRONTEND=noninteractive
-    apt-get -qq update || die "the package lists cannot be updated" "look at the network, then: apt-get update"
-    apt-get -qq -y install --no-install-recommends "${missing[@]}" >/dev/null ||
+    apt_get -qq update || die "the package lists cannot be updated" "look at the network, then: apt-get update"
+    apt_get -qq -y install --no-install-recommends "${missing[@]}" >/dev/null ||
         die "the packages cannot be installed" "as root: apt-get install --no-install-recommends ${missing[*]}"
 }
 

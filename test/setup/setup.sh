@@ -16,6 +16,7 @@ umask 022
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source-path=SCRIPTDIR
 {
+    source "$here/apt.sh"
     source "$here/cache.sh"
     source "$here/system.sh"
     source "$here/keylime.sh"

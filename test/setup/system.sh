@@ -64,7 +64,7 @@ install_missing_packages() {
 }
 
 update_package_lists() {
-    apt-get -qq update || die "cannot update the package lists" "check the network, then run: apt-get update"
+    apt_get -qq update || die "cannot update the package lists" "check the network, then run: apt-get update"
 }
 
 has_unit() { [[ -e /lib/systemd/system/$1 || -e /usr/lib/systemd/system/$1 ]]; }
@@ -82,7 +82,7 @@ install_without_services() (
         printf '#!/bin/sh\nexit 101\n' >"$policy"
         chmod 0755 "$policy"
     fi
-    DEBIAN_FRONTEND=noninteractive apt-get -qq -y install --no-install-recommends "$@" >/dev/null || status=$?
+    DEBIAN_FRONTEND=noninteractive apt_get -qq -y install --no-install-recommends "$@" >/dev/null || status=$?
     for unit in "${new[@]}"; do
         ! has_unit "$unit" || disable_unit "$unit" || die "cannot disable $unit" "as root: systemctl disable $unit"
     done

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )
 
@@ -63,5 +64,19 @@ func TestSetupRejectsBadInputBeforeAnyChange(t *testing.T) {
 				t.Errorf("setup created its cache: %v", err)
 			}
 		})
+	}
+}
+
+func TestSetupWaitsOnlyForLockOfApt(t *testing.T) {
+	for message, wantSuccess := range map[string]bool{"E: Could not get lock /var/lib/apt/lists/lock": true, "E: Failed to fetch": false} {
+		dir := t.TempDir()
+		failsOnce := "#!/bin/sh\nmkdir \"$0.ran\" 2>/dev/null || exit 0\necho '" + message + "' >&2; exit 100\n"
+		must.OK(t, os.WriteFile(filepath.Join(dir, "apt-get"), []byte(failsOnce), 0o700))
+		cmd := exec.CommandContext(t.Context(), "bash", "-ec", ". ../../setup/apt.sh; apt_get update")
+		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
+		output, err := cmd.CombinedOutput()
+		if (err == nil) != wantSuccess || strings.Contains(string(output), message) == wantSuccess {
+			t.Errorf("%s: got %v, and the output %q", message, err, output)
+		}
 	}
 }
