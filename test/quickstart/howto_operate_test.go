@@ -193,14 +193,14 @@ func (f *operatedFleet) checkOutagesPage(t *testing.T) {
 // removePackageFirst removes omen-agent from web3, and follows the message up to the section that it names. That
 // section's commands must do no harm if the reader overlooks the advice to reinstall.
 func (f *operatedFleet) removePackageFirst(t *testing.T) {
-	message := f.web3.runAndMatch("0", "apt-get -y remove omen-agent", "reinstall the package")
+	message := f.web3.runAndMatch("0", "apt-get -y remove omen-agent", "reinstall the package.*")
 	section := must.Get(mdtest.FindReferences(message)[0].Read("../.."))(t)
 	for _, block := range mdtest.ParseBlocks(section) {
 		for _, exchange := range must.Get(mdtest.ParseExchanges(block.Text))(t) {
 			f.web3.mustRun("! { " + exchange.Command + "; }")
 		}
 	}
-	f.web3.mustRun("dpkg --install omen-agent_*.deb")
+	f.web3.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
 }
 
 func (f *operatedFleet) checkUninstallPage(t *testing.T) {
