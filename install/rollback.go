@@ -209,7 +209,7 @@ func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc
 		}
 		return &probe.WrongLeafError{Served: probe.Serial(leaf), Installed: probe.Serial(svc.initialState.leaf)}
 	}
-	limits := probeTimeouts(ctx, hs, svc)
+	limits := rollbackTimeouts(ctx, hs, svc, verified)
 	if svc.action == ActReload && svc.initialState.status.Activity != service.Unknown && svc.controller.Startable(ctx, nil) == nil {
 		err := awaitProbe(ctx, svc, limits, attempt)
 		if err == nil {
@@ -224,8 +224,18 @@ func awaitPreviousCertificate(ctx context.Context, hs *hostState, c *change, svc
 		}
 	}
 	// This is the last resort, so tolerate rejected handshakes for longer.
-	limits[probe.HandshakeFailed] = limits[probe.Unresponsive]
+	limits[probe.HandshakeFailed] = min(limits[probe.Unresponsive], limits[probe.WrongCertificate])
 	return awaitProbe(ctx, svc, limits, attempt)
+}
+
+// rollbackTimeouts is like probeTimeouts, but allows no extra time for a published port once a first installation
+// is undone. The service may then have no certificate to load.
+func rollbackTimeouts(ctx context.Context, hs *hostState, svc *managedService, verified snapshot) map[probe.Outcome]time.Duration {
+	limits := probeTimeouts(ctx, hs, svc)
+	if !verified.hasManagedCert(svc.certName) {
+		limits[probe.Unresponsive] = min(limits[probe.Unresponsive], limits[probe.WrongCertificate])
+	}
+	return limits
 }
 
 // revert undoes a change that failed before any service was restarted. It returns to the generation

@@ -48,3 +48,13 @@ func TestProbeTimeouts(t *testing.T) {
 		}
 	}
 }
+
+func TestUndoneFirstInstallationGetsNoTimeForPublishedPort(t *testing.T) {
+	svc := &managedService{certName: "web", action: ActReload, initialState: serviceObservation{status: service.Status{Activity: service.Unknown}, leaf: &x509.Certificate{}}}
+	managed := snapshot{managed: true, files: []safefs.File{{Name: "web.crt"}}}
+	for want, verified := range map[time.Duration]snapshot{fileReloadTimeout: {}, unmonitoredListenTimeout: managed} {
+		if got := rollbackTimeouts(t.Context(), new(hostState), svc, verified)[probe.Unresponsive]; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
