@@ -42,7 +42,7 @@ func TestCommandsShowHostReports(t *testing.T) {
 	file = writeFleet(`"web.test", "www.test"`)
 	t.Chdir(filepath.Dir(file))
 	runOmen(t, "", "status").expect(10, "does not allow www.test")
-	runOmen(t, "", "hosts", "--problems").expect(0, "^$") // an edit that is not applied yet is no problem of the host
+	runOmen(t, "", "hosts", "--problems").expect(0, "^$") // an edit that is not applied yet is not a problem of the host
 	runOmen(t, "", "apply", "-y", "-f", file).expect(0, "! web  www.test is missing from the certificate for nginx")
 	runOmen(t, "", "plan", "-f", file).expect(10, "! web  www.test is missing")
 	second := first

@@ -141,8 +141,8 @@ func randomDuration(limit time.Duration) time.Duration {
 }
 
 func (c *CheckInLoop) checkIn(ctx context.Context) {
-	// Skip the check-in while the first renewal fails, because the renewal loop already logs why. No recorded
-	// login alone does not show that, because the record may have been lost.
+	// Skip the check-in while the first renewal fails, because the renewal loop already logs why. The
+	// record of a login may have been lost, so a failed renewal must be recorded too.
 	if c.host.LastLogin().IsZero() && c.host.HasFailedRenewal() && !c.host.HasSecrets() {
 		c.schedule(0)
 		return

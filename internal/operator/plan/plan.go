@@ -108,7 +108,7 @@ func (p *Plan) Execute() error {
 	return err
 }
 
-// runIfUnchanged runs the steps, unless rebuild returns another plan than the operator has confirmed.
+// runIfUnchanged runs the steps, unless the plan from rebuild differs from the confirmed plan.
 // rebuild may be nil.
 func (p *Plan) runIfUnchanged(bao *openbao.Client, rebuild func(*openbao.Client) *Plan) error {
 	if rebuild != nil {

@@ -47,7 +47,7 @@ func (p *hostPlanner) planRequirement() {
 	}
 }
 
-// warnAboutRunningLimit says when OpenBao will restrict the host. A restriction in effect is a drift.
+// warnAboutRunningLimit warns of the time left until OpenBao restricts the host. A restriction in effect is a drift.
 func (p *hostPlanner) warnAboutRunningLimit() {
 	a := p.observed.Keylime.ForHost(p.name, false)
 	p.observed.Keylime.MarkIfWaiting(a, p.observed.Time.Sub(p.record.Enrolled))
