@@ -155,7 +155,7 @@ func testUpdate(t *testing.T, sim *tpmsim.TPM) {
 		"no start":          {failing: "RestartUnit", wantErr: "run the same command again", wantCalls: started + " DisableUnitFiles", wantRole: "second"},
 		"not enabled with settings": {
 			failing: "EnableUnitFiles", prepare: func(f *joinFixture) { f.Settings = settings.Set{} },
-			wantErr: "were undone", wantCalls: "EnableUnitFiles", wantRole: "first",
+			wantErr: "were undone", wantCalls: "EnableUnitFiles DisableUnitFiles", wantRole: "first",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -104,13 +104,7 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 	if err := service.DaemonReload(ctx); err != nil {
 		return err
 	}
-	if err := service.Enable(ctx, r.unitsToEnable); err != nil {
-		return err
-	}
-	// Mark the unit as started before the restart, because systemd keeps retrying a unit that fails
-	// to start.
-	r.startAttempted = true
-	err := r.unit.Restart(ctx)
+	err := r.enableAndRestart(ctx)
 	if err == nil {
 		return nil
 	}
@@ -119,4 +113,15 @@ func (r *renewer) startAndEnable(ctx context.Context) error {
 		err = errors.Join(err, disableErr)
 	}
 	return err
+}
+
+// enableAndRestart may leave units enabled if it fails.
+func (r *renewer) enableAndRestart(ctx context.Context) error {
+	if err := service.Enable(ctx, r.unitsToEnable); err != nil {
+		return err
+	}
+	// Mark the unit as started before the restart, because systemd keeps retrying a unit that fails
+	// to start.
+	r.startAttempted = true
+	return r.unit.Restart(ctx)
 }
