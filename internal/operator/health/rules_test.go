@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/audit"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/jobs"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
@@ -253,6 +254,20 @@ func TestUnreadableSectionIsNeitherHealthyNorBroken(t *testing.T) {
 		inject(f)
 		if r := Assess(f.Snapshot, f.file); r.OK || r.Healthy != 0 || len(r.Findings) != 1 || r.Findings[0].Level != NotChecked {
 			t.Errorf("section %d: %q", i, describe(r))
+		}
+	}
+}
+
+func TestOnlyFailedBackupIsOfferedAgain(t *testing.T) {
+	for unit, want := range map[string]bool{jobs.BackupUnit: true, "omen-updates.service": false, "omen-auto-unseal.service": false} {
+		f := newFixture(t)
+		f.Jobs.Value = []string{unit}
+		r := Assess(f.Snapshot, f.file)
+		if len(r.Findings) != 1 {
+			t.Fatalf("%s: %q", unit, describe(r))
+		}
+		if hint := r.Findings[0].Hint; strings.Contains(hint, "systemctl start "+unit) != want {
+			t.Errorf("%s has the hint %q", unit, hint)
 		}
 	}
 }
