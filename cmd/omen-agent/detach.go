@@ -56,7 +56,7 @@ func runWithInheritedEnv(ctx context.Context, command []string) error {
 // detachSets converts the sealed keys of all certificate sets to regular files.
 func detachSets(inv *invocation) error {
 	sets, err := (&install.Installer{}).Sets()
-	sets = addUnrecordedSets(inv, sets)
+	sets = addUnrecordedSets(sets, inv.cli.Config, install.DefaultStateDir)
 	if len(sets) == 0 {
 		return err
 	}
@@ -80,18 +80,15 @@ func detachSets(inv *invocation) error {
 }
 
 // addUnrecordedSets adds the sets in agent.toml whose store exists, but has lost the record of their directory.
-func addUnrecordedSets(inv *invocation, sets []install.Set) []install.Set {
-	c, err := config.Load(inv.cli.Config)
-	if err != nil {
-		return sets
-	}
+func addUnrecordedSets(sets []install.Set, configPath, stateDir string) []install.Set {
+	c, _ := config.LoadPartial(configPath) // the valid certificates count, whatever else is wrong
 	for _, cert := range c.Certificates {
 		set := install.KeylimeSet
 		if cert.Profile == config.General {
 			set = install.Set{Name: cert.Name, Folder: cert.Files.Folder}
 		}
 		isListed := slices.ContainsFunc(sets, func(listed install.Set) bool { return listed.Name == set.Name })
-		if !isListed && statedir.MayExist(filepath.Join(install.DefaultStateDir, set.Name, generation.CurrentName)) {
+		if !isListed && statedir.MayExist(filepath.Join(stateDir, set.Name, generation.CurrentName)) {
 			sets = append(sets, set)
 		}
 	}
