@@ -32,9 +32,10 @@ func TestEveryAlarmIsInEveryView(t *testing.T) {
 		t.Helper()
 		hostReport.Alarms = []report.Alarm{{Kind: kind, Level: level.String(), Since: time.Now()}}
 		web.SendReport(hostReport)
-		runOmen(t, "", "status").expect(statusCode, text)
-		runOmen(t, "", "hosts").expect(0, text)
-		runOmen(t, "", "apply", "-f", file, "--wait", "1m").expect(0, text)
+		status, hosts, apply := startOmen(t, "", "status"), startOmen(t, "", "hosts"), startOmen(t, "", "apply", "-f", file, "--wait", "1m")
+		status().expect(statusCode, text)
+		hosts().expect(0, text)
+		apply().expect(0, text)
 	}
 
 	ownWords := map[agent.AlarmKind]string{agent.AlarmRenewal: "a failed renewal", agent.AlarmSetup: "A local check", agent.AlarmLoginKey: "login key"}

@@ -81,11 +81,12 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 	}
 	for name, reason := range bootlogs.Unwanted() {
 		b.boot(b.hosts[0], name, attest.RuleBootPolicy)
+		status := startOmen(t, "", "status", "-f", b.file)
 		runOmen(t, "", "host", "web").expect(0, regexp.QuoteMeta(reason))
 		if strings.HasPrefix(reason, "kernel command line:") {
 			reason = "the kernel command line or the boot loader's steps have changed"
 		}
-		b.run("status").expect(10, regexp.QuoteMeta(reason))
+		status().expect(10, regexp.QuoteMeta(reason))
 	}
 	runOmen(t, "", "hosts").expect(0, `boot-policy +unknown +REFUSED`)
 	b.apply(`boot = "enforce"`).expect(0, "not enforced: OpenBao has refused")

@@ -67,9 +67,13 @@ func TestSecondCAIsAcceptedButHidesNoPlantedRoot(t *testing.T) {
 		}
 		maps.Copy(fields, tc.fields)
 		f.Write(report.Path(fleettest.AuthPath, "web"), fields)
+		started := map[string]func() *result{}
 		for command, token := range map[string]string{"status": statusToken, "hosts --problems": adminToken, "audit": adminToken} {
 			t.Setenv("BAO_TOKEN", token)
-			output := runOmen(t, "", strings.Fields("--json "+command)...).stdout
+			started[command] = startOmen(t, "", strings.Fields("--json "+command)...)
+		}
+		for command, wait := range started {
+			output := wait().stdout
 			isProblem := func(root string) bool {
 				return regexp.MustCompile(fmt.Sprintf("%s(, which)? has never belonged", root)).MatchString(output)
 			}

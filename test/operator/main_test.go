@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )
 
@@ -35,7 +36,7 @@ func buildAndRun(m *testing.M) int {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	omenBinary = filepath.Join(dir, "omen")
-	if out, err := exec.Command("go", "build", "-o", omenBinary, "funlab.casa/omen/cmd/omen").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", omenBinary, "funlab.casa/omen/cmd/omen").CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "build omen: %v\n%s", err, out)
 		return 1
 	}
@@ -53,17 +54,29 @@ type result struct {
 // runOmen runs omen with input on stdin.
 func runOmen(t *testing.T, input string, args ...string) *result {
 	t.Helper()
+	return startOmen(t, input, args...)()
+}
+
+// startOmen starts omen, so that commands which only read can run together.
+func startOmen(t *testing.T, input string, args ...string) (wait func() *result) {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), omenBinary, args...)
 	var out, errs bytes.Buffer
+	// The tests name their CA. Parsing the system's roots would take a fifth of a command's CPU time.
+	cmd.Env = append(os.Environ(), "SSL_CERT_FILE="+os.DevNull, "SSL_CERT_DIR="+filepath.Join(filepath.Dir(omenBinary), "no-roots"))
 	cmd.Stdin = strings.NewReader(input)
 	cmd.Stdout = &out
 	cmd.Stderr = &errs
-	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		t.Fatal(err)
+	must.OK(t, cmd.Start())
+	return func() *result {
+		t.Helper()
+		err := cmd.Wait()
+		var exit *exec.ExitError
+		if err != nil && !errors.As(err, &exit) {
+			t.Fatal(err)
+		}
+		return &result{t: t, command: "omen " + strings.Join(args, " "), code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: errs.String()}
 	}
-	return &result{t: t, command: "omen " + strings.Join(args, " "), code: cmd.ProcessState.ExitCode(), stdout: out.String(), stderr: errs.String()}
 }
 
 // expect checks that the command exited with code and that its output matches each regular
