@@ -69,13 +69,36 @@ func (r *run) decode(output string, value any) {
 func (s status) problems(h *host) []string {
 	var messages []string
 	for _, f := range s.Findings {
-		isAboutHost := f.Host == h.Name || slices.Contains(f.Affects, h.Name)
-		if isAboutHost && f.needsAttention() {
+		if f.isAbout(h) && f.needsAttention() {
 			messages = append(messages, f.Message)
 		}
 	}
 	return messages
 }
+
+// callsHealthy reports whether h may be among the hosts that omen status counts as healthy. A host with a note is,
+// and a waiting host is not. Their findings have the same level, so the count decides.
+func (s status) callsHealthy(h *host) bool {
+	if s.problems(h) != nil {
+		return false
+	}
+	if !s.mentions(h) {
+		return s.Healthy > 0
+	}
+	unmentioned := 0
+	for other := range s.agents {
+		if !s.mentions(other) {
+			unmentioned++
+		}
+	}
+	return s.Healthy > unmentioned
+}
+
+func (s status) mentions(h *host) bool {
+	return slices.ContainsFunc(s.Findings, func(f finding) bool { return f.isAbout(h) })
+}
+
+func (f finding) isAbout(h *host) bool { return f.Host == h.Name || slices.Contains(f.Affects, h.Name) }
 
 // needsAttention leaves out the level not-checked, which notes have too.
 func (f finding) needsAttention() bool { return f.Level == "problem" || f.Level == "warning" }

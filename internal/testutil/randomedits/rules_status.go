@@ -54,8 +54,7 @@ func (r *run) checkHealthy(s snapshot) (messages []string) {
 			continue
 		}
 		h := site.server.host
-		// A host that is waiting has no problem, but does not count as healthy.
-		isHealthy := s.problems(h) == nil && s.Healthy > 0 || s.Healthy == len(r.hosts)
+		isHealthy := s.callsHealthy(h) || s.Healthy == len(r.hosts)
 		if seen.err == nil {
 			if isHealthy && s.revoked[serialOf(seen.leaf)] {
 				messages = append(messages, fmt.Sprintf("omen status calls the host healthy, but %s presents a revoked certificate", site))
