@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 	"time"
 
 	"funlab.casa/omen/attest/report"
@@ -43,8 +44,13 @@ func (a *Agent) LastLogin() time.Time {
 	return last
 }
 
-// HasFailedRenewal reports whether the last renewal has failed.
-func (a *Agent) HasFailedRenewal() bool { return a.loadState().Failure != nil }
+// AwaitsRenewal reports whether the last renewal has failed, or no renewal has stored a certificate yet.
+func (a *Agent) AwaitsRenewal() bool {
+	if a.loadState().Failure != nil {
+		return true
+	}
+	return len(a.config.Certificates) > 0 && !slices.ContainsFunc(a.sets(), a.hasGenerations)
+}
 
 // HasSecrets reports whether agent.toml configures any secrets.
 func (a *Agent) HasSecrets() bool { return len(a.config.Secrets) > 0 }

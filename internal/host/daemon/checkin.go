@@ -16,8 +16,8 @@ type CheckInClient interface {
 	// LastLogin returns the time of the host's last login, or the zero time before its first
 	// renewal.
 	LastLogin() time.Time
-	// HasFailedRenewal reports whether the last renewal has failed.
-	HasFailedRenewal() bool
+	// AwaitsRenewal reports whether the last renewal has failed, or no renewal has stored a certificate yet.
+	AwaitsRenewal() bool
 	// HasSecrets reports whether check-ins also fetch secrets.
 	HasSecrets() bool
 	// CheckIn logs in once, fetches the host's secrets, reads the certificate names from its PKI
@@ -141,9 +141,9 @@ func randomDuration(limit time.Duration) time.Duration {
 }
 
 func (c *CheckInLoop) checkIn(ctx context.Context) {
-	// Skip the check-in while the first renewal fails, because the renewal loop already logs why. The
-	// record of a login may have been lost, so a failed renewal must be recorded too.
-	if c.host.LastLogin().IsZero() && c.host.HasFailedRenewal() && !c.host.HasSecrets() {
+	// Skip the check-in until the first renewal has succeeded, because the renewal loop already retries and
+	// logs why. A missing login alone does not show that, because its record may have been lost.
+	if c.host.LastLogin().IsZero() && c.host.AwaitsRenewal() && !c.host.HasSecrets() {
 		c.schedule(0)
 		return
 	}

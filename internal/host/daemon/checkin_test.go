@@ -23,11 +23,11 @@ type fakeCheckInClient struct {
 	checkIns   []time.Time
 	checkInErr error
 
-	hasSecrets   bool
-	renewalFails bool
+	hasSecrets    bool
+	awaitsRenewal bool
 }
 
-func (client *fakeCheckInClient) HasFailedRenewal() bool { return client.renewalFails }
+func (client *fakeCheckInClient) AwaitsRenewal() bool { return client.awaitsRenewal }
 
 func (client *fakeCheckInClient) HasSecrets() bool { return client.hasSecrets }
 
@@ -87,10 +87,10 @@ func TestCheckInsContinueAfterLossOfStatusFile(t *testing.T) {
 	})
 }
 
-// A host whose first renewal fails has nothing to read or report.
+// A host whose first renewal has not succeeded has nothing to read or report.
 func TestNoCheckInBeforeFirstRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := &fakeCheckInClient{fakeHost: newFakeHost(t), renewalFails: true}
+		client := &fakeCheckInClient{fakeHost: newFakeHost(t), awaitsRenewal: true}
 		client.runLoop(func(loop *CheckInLoop) {
 			advanceTime(5 * time.Hour)
 			if len(client.checkIns) != 0 {
