@@ -135,8 +135,15 @@ func miscFaults() []fault {
 			inject: injectCommand(`echo '{"password": 1}' | bao kv put kv/shared/app -`),
 			undo:   func(e *testEnv) { e.mustRun("bao kv put kv/shared/app password=first") }},
 		{name: "KV has version 1", wantMention: "KV mount", inject: injectCommand("bao secrets disable kv && bao secrets enable -version=1 kv"),
-			undo: func(e *testEnv) { e.mustRun("bao kv enable-versioning kv") }},
+			undo: upgradeKV},
 	}
+}
+
+// upgradeKV upgrades the mount, and stores the secret that was lost with the previous mount. The mount
+// rejects writes until the upgrade has finished.
+func upgradeKV(e *testEnv) {
+	e.mustRun("bao kv enable-versioning kv")
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
 }
 
 // allFaults prepares the environment, saves its healthy state, and returns every fault.

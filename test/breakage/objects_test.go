@@ -108,6 +108,9 @@ func deletionFault(object string) fault {
 	if secret, ok := strings.CutPrefix(object, "kv/data/"); ok { // the operator must choose the version
 		f.undo = func(e *testEnv) { e.mustRun("bao kv put kv/" + secret + " password=first") }
 	}
+	if object == "pki_keylime_clients/issuer/default" { // the operator must choose between a backup and a new root
+		f.undo = func(e *testEnv) { e.mustRun("omen init") }
+	}
 	return f
 }
 
