@@ -14,6 +14,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -130,6 +131,9 @@ func newSoakEnv(ctx context.Context, t *testing.T) *soakEnv {
 	}
 	env := &soakEnv{t: t, scenario: s, host: s.Network.Host("auth"), random: rand.New(rand.NewPCG(seed, 1))}
 	env.faults = env.allFaults()
+	// nsenter stops itself when it sees that OpenBao has stopped, which may be after the test's SIGCONT.
+	// A stopped nsenter does not reap OpenBao, so the host's PID namespace could never exit.
+	t.Cleanup(func() { _ = s.Network.Bao.Process.Signal(syscall.SIGKILL) })
 	env.mountSmallStateDisk(ctx)
 	env.startSoaker(ctx)
 	return env
