@@ -4,11 +4,14 @@ package authdocs
 
 import (
 	"encoding/base64"
+	"encoding/json"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 const (
@@ -183,7 +186,8 @@ func (d *apiDoc) setUpJoinDocument() {
 }
 
 // setUpStatistics resets the counters by reloading the plugin. It then causes one successful login
-// and two different rejections.
+// and two different rejections. It waits for the next write of the last-seen times, which OpenBao
+// triggers once a minute, so that the write cannot coincide with the example.
 func (d *apiDoc) setUpStatistics() {
 	d.write("sys/plugins/reload/backend", map[string]any{"mounts": mountPath})
 	d.node1.login("keylime")
@@ -192,6 +196,9 @@ func (d *apiDoc) setUpStatistics() {
 	d.node1.Counters.Reset = 1
 	d.node1.wantRejected("keylime", attest.RuleClone)
 	d.node1.Counters = savedCounters
+	wait.For(d.t, 3*time.Minute, "a write of the last-seen times", func() bool {
+		return d.read(mountPath + "/statistics")["last_seen_writes"] != json.Number("0")
+	})
 }
 
 // setUpChallenge sets the fields of a challenge request for a new host, whose AK is not pinned.
