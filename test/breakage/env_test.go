@@ -101,7 +101,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	e.mustRun("bao secrets enable -path=kv kv-v2")
 	e.plans = e.mustRun("omen init --keylime --commands")
 	e.mustRun("omen init --keylime")
-	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
+	e.storeSecret()
 	must.OK(t, e.operator.WriteFile("fleet.toml", fleetFile))
 	e.plans += e.run("omen plan --commands").Stdout
 	e.mustRun("omen apply")
@@ -162,6 +162,12 @@ func (e *testEnv) mustRun(command string) string {
 	result := e.run(command)
 	must.OK(e.t, e.exitError(result))
 	return result.Stdout + result.Stderr
+}
+
+// storeSecret stores the secret app. It retries, because a new or upgraded KV mount rejects writes at first.
+func (e *testEnv) storeSecret() {
+	e.t.Helper()
+	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
 }
 
 // expect runs a command in the operator's shell, and checks its exit code and its output.

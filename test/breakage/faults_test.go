@@ -139,11 +139,10 @@ func miscFaults() []fault {
 	}
 }
 
-// upgradeKV upgrades the mount, and stores the secret that was lost with the previous mount. The mount
-// rejects writes until the upgrade has finished.
+// upgradeKV upgrades the mount, and stores the secret that was lost with the previous mount.
 func upgradeKV(e *testEnv) {
 	e.mustRun("bao kv enable-versioning kv")
-	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.run("bao kv put kv/shared/app password=first")) })
+	e.storeSecret()
 }
 
 // allFaults prepares the environment, saves its healthy state, and returns every fault.
