@@ -10,10 +10,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"funlab.casa/omen/internal/util/lazyregexp"
 )
 
 // Attestation is the attestation state of an agent, as reported by the verifier.
@@ -109,10 +110,10 @@ func (a Attestation) WorkedAt(t time.Time) bool {
 }
 
 // uuidPattern matches the agent IDs that Keylime accepts.
-var uuidPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,80}$`)
+var uuidPattern = lazyregexp.New(`^[A-Za-z0-9._-]{1,80}$`)
 
 // hostPattern matches an IP address or a host name, since contact_ip may be either.
-var hostPattern = regexp.MustCompile(`^(?:[A-Za-z0-9_.-]{1,253}|\[?[0-9A-Fa-f:.]{2,45}\]?)$`)
+var hostPattern = lazyregexp.New(`^(?:[A-Za-z0-9_.-]{1,253}|\[?[0-9A-Fa-f:.]{2,45}\]?)$`)
 
 // AgentState fetches the attestation state of an agent from the verifier.
 func (c *Client) AgentState(ctx context.Context, agent string) (Attestation, error) {

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lazyregexp"
 )
 
 const opReadSecret = "value"
@@ -30,7 +30,7 @@ const (
 )
 
 // keyNamePattern matches the keys that are safe to use as file names.
-var keyNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
+var keyNamePattern = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
 
 // These errors mean that OpenBao has definitely reported a secret as missing, or as not readable by
 // this host.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -15,6 +14,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/lazyregexp"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -244,7 +244,7 @@ func (c *Config) checkKeylime() *validationError {
 const maxReaders = 32
 
 // unitNamePattern matches the name of a service, timer or path unit (see systemd.unit(5)).
-var unitNamePattern = regexp.MustCompile(`^[A-Za-z0-9:_.@\\-]{1,240}\.(service|timer|path)$`)
+var unitNamePattern = lazyregexp.New(`^[A-Za-z0-9:_.@\\-]{1,240}\.(service|timer|path)$`)
 
 // checkReaders rejects entries of [Keylime.Readers] that are neither a unit name nor a clean
 // absolute path.

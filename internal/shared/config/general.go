@@ -6,10 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"funlab.casa/omen/internal/util/lazyregexp"
 )
 
 // General is the profile for any program that is not part of Keylime. Each such certificate forms
@@ -118,7 +119,7 @@ func (c *Certificate) checkGeneral(i int, errorAt errorFunc) *validationError {
 }
 
 var (
-	fileNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
+	fileNamePattern = lazyregexp.New(`^[A-Za-z0-9][A-Za-z0-9._-]{0,126}$`)
 	keyModes        = []string{"", "0400", "0440", "0600", "0640"}
 )
 

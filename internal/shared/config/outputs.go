@@ -8,10 +8,11 @@ import (
 	"math"
 	"net/netip"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"funlab.casa/omen/internal/util/lazyregexp"
 )
 
 // Metrics is the [metrics] table. It configures where the running agent exposes Prometheus metrics.
@@ -68,7 +69,7 @@ type Sink struct {
 const maxSinks = 8
 
 // loginRolePattern matches the role names that the auth method accepts.
-var loginRolePattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,126}[A-Za-z0-9_])?$`)
+var loginRolePattern = lazyregexp.New(`^[A-Za-z0-9_]([A-Za-z0-9_.-]{0,126}[A-Za-z0-9_])?$`)
 
 // runDir is the agent's runtime directory on tmpfs. Within it, names without a dot are reserved for
 // the subdirectories of certificate sets.

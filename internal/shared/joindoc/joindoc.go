@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/util/lazyregexp"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
@@ -106,8 +107,8 @@ func (d *Document) PKIMounts() []*Mount {
 
 var (
 	mountPathPattern  = regexp.MustCompile(`^[A-Za-z0-9_-]+(/[A-Za-z0-9_-]+)*$`)
-	roleNamePattern   = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
-	serverNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
+	roleNamePattern   = lazyregexp.New(`^[a-z0-9_]([a-z0-9_.-]{0,126}[a-z0-9_])?$`)
+	serverNamePattern = lazyregexp.New(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
 )
 
 // Digest returns the hex SHA-256 digest of an encoded document. Hosts request a document by its

@@ -6,9 +6,9 @@ import (
 	"bytes"
 	"crypto/x509"
 	"net/netip"
-	"regexp"
 	"strings"
 
+	"funlab.casa/omen/internal/util/lazyregexp"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -25,7 +25,7 @@ const (
 )
 
 // dnsNamePattern matches names that cannot change the meaning of OpenSSL's subjectAltName syntax.
-var dnsNamePattern = regexp.MustCompile(`^[A-Za-z0-9*_][A-Za-z0-9._-]{0,252}$`)
+var dnsNamePattern = lazyregexp.New(`^[A-Za-z0-9*_][A-Za-z0-9._-]{0,252}$`)
 
 // IsPackagedCert reports whether cert looks like the self-issued certificate that OpenBao's Linux
 // packages generate. An attacker can create such a certificate too, so use the result only to
