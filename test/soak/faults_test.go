@@ -79,7 +79,7 @@ func (env *soakEnv) allFaults() []fault {
 		}},
 		{name: "OpenBao frozen", inject: signalBao(syscall.SIGSTOP), repair: signalBao(syscall.SIGCONT)},
 		{name: "TPM frozen", inject: func(context.Context) error { return tpm.Freeze() }, repair: func(context.Context) error { return tpm.Thaw() }},
-		{name: "TPM reset", inject: func(context.Context) error { return tpm.Reboot() }},
+		{name: "TPM reset", inject: func(ctx context.Context) error { return resetTPM(ctx, tpm) }},
 		{
 			name:           "disk full",
 			inject:         onHost("dd if=/dev/zero of=" + stateDir + "/fill bs=64k 2>/dev/null; test -s " + stateDir + "/fill"),
