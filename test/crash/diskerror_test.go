@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
 )
 
 // errnoMessages maps the injected disk errors to their message text.
@@ -36,6 +38,16 @@ func TestInstallSurvivesErrorAtEveryCall(t *testing.T) {
 	}
 }
 
+// TestErrorIsInjectedAfterSlowHookInBaseline numbers the last openat as if the baseline had polled
+// its hook far more often than any later run.
+func TestErrorIsInjectedAfterSlowHookInBaseline(t *testing.T) {
+	b, dir := newTestbed(t, scenario{priorInstalls: 1, generalProfile: true, withHook: true})
+	opens := slices.DeleteFunc(b.traceBaseline(t, dir), func(c call) bool { return c.name != "openat" })
+	last := opens[len(opens)-1]
+	last.ordinal += 1000
+	must.OK(t, b.checkError(errorFault{last, "EROFS"}, caseRoot(dir, 0)))
+}
+
 type errorFault struct {
 	call
 	errno string
@@ -47,15 +59,23 @@ func (f errorFault) String() string { return f.errno + " for " + f.call.String()
 // then aborts. This can happen because the number of such writes depends on timing.
 var errHitRuntimeWakeup = errors.New("the fault hit an eventfd write of the Go runtime")
 
-// errCallNotMade means that the installation ended before the call that should have failed. The
-// runtime's eventfd writes count as calls, so a run with fewer of them can end too early.
-var errCallNotMade = errors.New("the call was not made")
+// callNotMadeError means that the installation ended before the call that should have failed. A run
+// can make fewer calls than the baseline, because timing decides the number of the runtime's eventfd
+// writes, and how often the installer opens files to poll a hook.
+type callNotMadeError struct{ made []call }
+
+func (*callNotMadeError) Error() string { return "the call was not made" }
 
 // checkError injects one fault. It repeats the run if the fault missed the installation's own calls.
 func (b *testbed) checkError(fault errorFault, root string) (err error) {
 	for range 10 {
 		err = b.checkErrorOnce(fault, root)
-		if !errors.Is(err, errHitRuntimeWakeup) && !errors.Is(err, errCallNotMade) {
+		if missed, ok := errors.AsType[*callNotMadeError](err); ok {
+			// The baseline may have been unusually long, so take the call's number from this run.
+			fault.call = fault.lastMatchIn(missed.made)
+			continue
+		}
+		if !errors.Is(err, errHitRuntimeWakeup) {
 			return err
 		}
 	}
@@ -80,7 +100,7 @@ func (b *testbed) checkErrorOnce(fault errorFault, root string) (err error) {
 		return errHitRuntimeWakeup
 	}
 	if !hit && !b.withServices {
-		return errCallNotMade
+		return &callNotMadeError{made: calls}
 	}
 	state, err := b.checkConsistent(h, b.nextSet)
 	if err != nil {

@@ -5,6 +5,7 @@ package crash
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -187,7 +188,21 @@ func (c call) mutates() bool {
 // isSync reports whether c is fsync or fdatasync.
 func (c call) isSync() bool { return c.name == "fsync" || c.name == "fdatasync" }
 
-// String describes c for failure messages, with paths relative to the host's root.
-func (c call) String() string {
-	return fmt.Sprintf("%s %d (%s)", c.name, c.ordinal, strings.ReplaceAll(strings.Join(c.paths(), ", "), c.root, ""))
+// lastMatchIn returns the last call of another run that has the same name and files as c. It returns
+// c if there is no such call.
+func (c call) lastMatchIn(calls []call) call {
+	for _, other := range slices.Backward(calls) {
+		if other.name == c.name && other.hostPaths() == c.hostPaths() {
+			return other
+		}
+	}
+	return c
 }
+
+// hostPaths lists the paths of c, relative to the host's root.
+func (c call) hostPaths() string {
+	return strings.ReplaceAll(strings.Join(c.paths(), ", "), c.root, "")
+}
+
+// String describes c for failure messages.
+func (c call) String() string { return fmt.Sprintf("%s %d (%s)", c.name, c.ordinal, c.hostPaths()) }
