@@ -46,7 +46,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	must.OK(t, os.Remove(filepath.Join(g.web.RootDir(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
 
-	g.bao = newHost(t, tools, "bao", openbaoPackage(t)+":/root/openbao_2.7.2_linux_amd64.deb")
+	g.bao = newHost(t, tools, "bao", openbaoPackage(t)+":/root/openbao_2.7.3_linux_amd64.deb")
 	g.bao.writePrivateFile("/root/.ssh/id_ed25519", private)
 	g.bao.WriteFile("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
 	g.bao.boot()
@@ -60,6 +60,9 @@ func guideCommands(t *testing.T, module string) (commands []string) {
 	text, err := mdtest.ReadPage(filepath.Join(module, "docs/getting-started.md#set-up-openbao"))
 	must.OK(t, err)
 	for _, block := range mdtest.ParseBlocks(string(text)) {
+		if block.Lang == "text" { // the output that initSecretsPattern matches
+			continue
+		}
 		if block.Lang != "sh" {
 			t.Fatalf("line %d: cannot run a block with the language %q", block.Line, block.Lang)
 		}
