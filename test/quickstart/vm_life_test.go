@@ -22,13 +22,13 @@ func TestMachineLife(t *testing.T) {
 	s.stayAttested([]siteStep{
 		{"the setup", s.setUp},
 		{"a renewal", s.withoutReset(s.renew)},
-		{"a reboot", s.afterSomeUse(s.guest.reboot)},
+		{"a reboot", s.rebootWithDelay},
 		{"a power cut of the whole site", s.cutAndRestorePower},
 		{"an upgrade of omen-agent", s.withoutReset(s.upgradeAgent)},
 		{"an upgrade of packages", s.withoutReset(s.upgradePackages)},
 		{"a new kernel", s.installKernel},
-		{"a dbx update", s.afterSomeUse(s.updateDBX)},
-		{"an edited command line", s.afterSomeUse(s.editCommandLine)},
+		{"a dbx update", s.updateDBX},
+		{"an edited command line", s.editCommandLine},
 	})
 	s.wantNotQuarantined(s.node())
 	s.waitForNoProblems()
@@ -39,19 +39,13 @@ func TestMachineLife(t *testing.T) {
 	s.runUnknownProgram("/var/tmp/mkinitramfs_abc123/scripts/init-top/miner")
 }
 
-// afterSomeUse wraps a step that reboots a guest which has only just booted. The guest first runs
-// programs that no boot runs. Keylime's Rust agent sends no boot time, so the verifier notices a reboot
-// only by a shorter IMA log. Otherwise it continues the old log, and fails with ima.pcr_mismatch.
-func (s *site) afterSomeUse(step func()) func() {
-	const programs = "b2sum base32 basenc cksum comm csplit expand factor fmt fold join nl numfmt od paste " +
-		"pathchk pinky pr ptx shuf split sum tac tsort unexpand"
-	return func() {
-		s.change("wc -l <"+kernelIMALog, func() {
-			s.guest.mustRun("for program in " + programs + "; do $program --version || exit; done")
-		})
-		s.waitForAttestations(s.uuid)
-		step()
-	}
+// rebootWithDelay installs the manual's delay, and reboots the guest. Later steps reboot a guest that has
+// only just booted. Keylime's Rust agent sends no boot time, so without the delay, the verifier would
+// continue the old IMA log, and fail the guest with ima.pcr_mismatch.
+func (s *site) rebootWithDelay() {
+	s.follow(quickRebootGuide)
+	s.guest.reboot()
+	s.guest.mustRun("systemctl is-active keylime-wait.service")
 }
 
 func (s *site) setUp() {

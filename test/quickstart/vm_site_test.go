@@ -22,6 +22,7 @@ const (
 	quarantineGuide  = "docs/keylime.md#quarantine-hosts-that-fail-keylime-attestation"
 	updateGuide      = "docs/keylime.md#update-hosts-that-have-a-runtime-policy"
 	requirementGuide = "docs/keylime.md#withhold-secrets-from-unattested-hosts"
+	quickRebootGuide = "docs/reference/keylime.md#a-host-fails-with-imapcr_mismatch-after-a-reboot"
 )
 
 // A site is a server with OpenBao and Keylime, and the guest that it attests.

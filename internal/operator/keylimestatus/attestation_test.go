@@ -26,6 +26,28 @@ func TestViolationHintDependsOnPolicyKind(t *testing.T) {
 	}
 }
 
+func TestOnlyLogMismatchHintNamesQuickRebootAndForgedLog(t *testing.T) {
+	for reason, want := range map[string]bool{
+		"invalid quote, ima.pcr_mismatch":                  true,
+		"invalid quote, quote_validation.quote_validation": false,
+	} {
+		e := attestationExplainer{host: "web", active: true}
+		e.Settings = new(keylimestate.Settings)
+		e.Status.Reason = reason
+		var a Attestation
+		e.explainFailure(&a)
+		for _, cause := range []string{"quick reboot", "forged log"} {
+			if strings.Contains(a.Hint, cause) != want {
+				t.Errorf("%s, %s: got the hint %q", reason, cause, a.Hint)
+			}
+		}
+		// Clearing the failure is not harmless if the log was forged.
+		if a.Command != runline.ShowHost("web").String() {
+			t.Errorf("%s: got the command %q", reason, a.Command)
+		}
+	}
+}
+
 func TestOnlyNewHostWithoutVerdictIsWaiting(t *testing.T) {
 	current := &keylimestate.Poll{Interval: 60}
 	for name, tc := range map[string]struct {

@@ -14,11 +14,20 @@ import (
 // to remove a forbidden program from the IMA log.
 const RepairViolationHint = "If the policy lacks something legitimate, correct the policy, which needs no reboot. Otherwise repair the host and reboot it. "
 
+// logMismatchHint names both causes of ima.pcr_mismatch, because neither Keylime nor Omen can tell them apart.
+const logMismatchHint = "The host's IMA log does not match its TPM. A quick reboot can cause that on a healthy host, but a forged log looks the same. " +
+	"Unless you know that the host has just rebooted, investigate it first. " +
+	"See \"A host fails with `ima.pcr_mismatch` after a reboot\" in /usr/share/doc/omen/docs/reference/keylime.md. "
+
 func (e attestationExplainer) explainFailure(a *Attestation) {
 	a.Detail = "the host fails attestation: " + e.Status.Reason
 	if e.Status.Violation {
 		e.setRecoveryHint(a, RepairViolationHint)
 		e.addDiagnosisHint(a)
+		return
+	}
+	if strings.Contains(e.Status.Reason, "ima.pcr_mismatch") {
+		e.setRecoveryHint(a, logMismatchHint)
 		return
 	}
 	e.setRecoveryHint(a, "Find the cause in the verifier's log, and remove it. Only an IMA log that the verifier cannot read needs a reboot. ")
