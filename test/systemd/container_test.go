@@ -58,7 +58,6 @@ func findBinds() (binds []string, venv string, err error) {
 	if _, err := os.Stat(fakeAgent); err != nil {
 		return nil, "", fmt.Errorf("%w: run make test-long", err)
 	}
-	var packages []string
 	debSuffix := "_*_" + runtime.GOARCH + ".deb"
 	rpmSuffix := "-*." + rpmArchitectures[runtime.GOARCH] + ".rpm"
 	for name, target := range map[string]string{
@@ -68,13 +67,18 @@ func findBinds() (binds []string, venv string, err error) {
 		if err != nil || len(found) != 1 {
 			return nil, "", fmt.Errorf("packages %v, %w: run make packages", found, err)
 		}
-		packages = append(packages, found[0]+":"+target)
+		binds = append(binds, found[0]+":"+target)
 	}
 	self, err := os.Executable()
 	if err != nil {
 		return nil, "", err
 	}
-	return append(packages, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent"), venv, nil
+	binds = append(binds, venv, self+":"+testBinary, fakeAgent+":/usr/bin/keylime_agent")
+	// The test binary reads Keylime's units from the module, which it looks for above its own path.
+	for _, name := range []string{"go.mod", "dist/keylime"} {
+		binds = append(binds, filepath.Join(module, name)+":"+filepath.Join(filepath.Dir(testBinary), name))
+	}
+	return binds, venv, nil
 }
 
 // rpmArchitectures maps GOARCH values to rpm architecture names.

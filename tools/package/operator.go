@@ -41,10 +41,10 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			// The manual installs Keylime's servers from the same files as the tests.
 			{path: "/usr/share/omen/keylime/requirements.txt", source: "test/setup/requirements.txt"},
 			{path: "/usr/share/omen/keylime/requirements-source.txt", source: "test/setup/requirements-source.txt"},
-			{path: "/usr/share/omen/keylime/keylime_verifier.service", source: "internal/testutil/debian/keylime/keylime_verifier.service"},
-			{path: "/usr/share/omen/keylime/keylime_registrar.service", source: "internal/testutil/debian/keylime/keylime_registrar.service"},
+			{path: "/usr/share/omen/keylime/keylime_verifier.service", source: "dist/keylime/keylime_verifier.service"},
+			{path: "/usr/share/omen/keylime/keylime_registrar.service", source: "dist/keylime/keylime_registrar.service"},
 			{path: "/usr/share/omen/keylime/keylime-tmpfiles.conf", source: "dist/keylime/keylime-tmpfiles.conf"},
-			{path: "/usr/share/doc/omen/keylime-units.md", source: "internal/testutil/debian/keylime/README.md"},
+			{path: "/usr/share/doc/omen/keylime-units.md", source: "dist/keylime/README.md"},
 			{path: "/usr/share/doc/omen/examples/fleet.toml", source: "dist/fleet.toml"},
 		}, generated.manual...),
 		formatFiles: map[string][]file{

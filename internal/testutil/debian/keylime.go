@@ -6,17 +6,17 @@ import (
 	"embed"
 	"os"
 	"path/filepath"
+
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 //go:embed keylime
 var keylimeFiles embed.FS
 
-// keylimeUnitPaths maps each systemd file from Keylime's packages to its installed path.
+// keylimeUnitPaths maps each embedded systemd file from Keylime's packages to its installed path.
 var keylimeUnitPaths = map[string]string{
 	"keylime-sysusers.conf":        "/usr/lib/sysusers.d/keylime.conf",
 	"keylime-tmpfiles.conf":        "/usr/lib/tmpfiles.d/keylime.conf",
-	"keylime_verifier.service":     "/usr/lib/systemd/system/keylime_verifier.service",
-	"keylime_registrar.service":    "/usr/lib/systemd/system/keylime_registrar.service",
 	KeylimeAgentService:            "/usr/lib/systemd/system/" + KeylimeAgentService,
 	"var-lib-keylime-secure.mount": "/usr/lib/systemd/system/var-lib-keylime-secure.mount",
 }
@@ -30,6 +30,24 @@ func (r Root) InstallKeylimeUnits() error {
 			return err
 		}
 		if err := r.WriteFile(path, string(text)); err != nil {
+			return err
+		}
+	}
+	return r.installServerUnits()
+}
+
+// installServerUnits installs the units of Keylime's servers from the files that the omen package ships.
+func (r Root) installServerUnits() error {
+	module, err := testnet.FindModule()
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{"keylime_verifier.service", "keylime_registrar.service"} {
+		text, err := os.ReadFile(filepath.Join(module, "dist/keylime", name))
+		if err != nil {
+			return err
+		}
+		if err := r.WriteFile("/usr/lib/systemd/system/"+name, string(text)); err != nil {
 			return err
 		}
 	}

@@ -48,7 +48,7 @@ func Setup() testenv.Prerequisite {
 // module above the running executable, and then above the working directory. $OMEN_BIN overrides
 // the directory of the binaries.
 func FindTools() (Tools, error) {
-	module, err := findModule()
+	module, err := FindModule()
 	if err != nil {
 		return Tools{}, err
 	}
@@ -63,7 +63,9 @@ func FindTools() (Tools, error) {
 	return Tools{Module: module, Bin: bin, Venv: venv}, nil
 }
 
-func findModule() (string, error) {
+// FindModule returns the root directory of the module, which is above the running program or above
+// the working directory.
+func FindModule() (string, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return "", err
