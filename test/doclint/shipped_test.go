@@ -4,8 +4,10 @@ package doclint
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/operator/fleet"
 )
 
@@ -28,5 +30,44 @@ func TestShippedFleetFileParses(t *testing.T) {
 	example, err := fleet.Parse("dist/fleet.toml", []byte(readFile(t, "dist/fleet.toml")))
 	if err != nil || len(example.Hosts) != 2 {
 		t.Errorf("%+v, %v", example, err)
+	}
+}
+
+// The units for Keylime's containers show Omen only the variables that match a pattern.
+func TestContainerUnitsListEveryTLSVariable(t *testing.T) {
+	for _, name := range []string{keylime.Verifier, keylime.Registrar} {
+		profile, _ := keylime.Find(name)
+		keys := []string{"config"}
+		for _, setting := range profile.Settings {
+			keys = append(keys, setting.Key)
+		}
+		if name == keylime.Verifier {
+			client, _ := keylime.Find(keylime.VerifierClient)
+			for _, setting := range client.Settings {
+				keys = append(keys, setting.Key)
+			}
+		}
+		for _, file := range []string{"compose/" + profile.Program + ".service", "podman/" + profile.Program + ".container"} {
+			match := regexp.MustCompile(`grep -oE "(.*)"`).FindStringSubmatch(readFile(t, "dist/keylime/"+file))
+			if match == nil {
+				t.Fatalf("%s lists no variables", file)
+			}
+			pattern := regexp.MustCompile(match[1])
+			for _, key := range keys {
+				variable := strings.ToUpper(profile.Program+"_"+key) + "="
+				if listed := pattern.FindString(variable + "value"); listed != variable {
+					t.Errorf("%s lists %q for %s", file, listed, variable)
+				}
+			}
+		}
+	}
+}
+
+func TestContainerUnitsDifferOnlyInTheirServer(t *testing.T) {
+	toRegistrar := strings.NewReplacer("verifier", "registrar", "8881", "8891")
+	for _, file := range []string{"dist/keylime/compose/keylime_verifier.service", "dist/keylime/podman/keylime_verifier.container"} {
+		if other := toRegistrar.Replace(file); readFile(t, other) != toRegistrar.Replace(readFile(t, file)) {
+			t.Errorf("%s differs from %s", other, file)
+		}
 	}
 }
