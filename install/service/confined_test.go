@@ -42,6 +42,19 @@ func TestHostNetworkContainerIsNotStopped(t *testing.T) {
 	}
 }
 
+func TestContainerHintSuggestsOnlyWhatTheProfileAccepts(t *testing.T) {
+	for program, want := range map[string]string{
+		"keylime_verifier":  "keylime-containers.md",
+		"keylime_registrar": "keylime-containers.md",
+		"keylime_agent":     "on the host",
+		"nginx":             "set reload",
+	} {
+		if hint := containerHint(program); !strings.Contains(hint, want) {
+			t.Errorf("%s: %s", program, hint)
+		}
+	}
+}
+
 func holdsPort(pid int) bool {
 	sockets, err := listeningSockets(testPort)
 	return err == nil && process{pid: pid}.holdsSocket(sockets)

@@ -145,11 +145,23 @@ func (s *Process) findTopLevelProcesses(portListeners []process) ([]process, err
 // portConflictError returns the error for an unrelated program that listens on the service's port.
 func (s *Process) portConflictError(p process) error {
 	if !p.sharesAgentNamespaces() {
-		return errhint.Errorf("stop the process. Alternatively, set reload in [certificate.service] to a command that restarts it or its container, and remove start",
+		return errhint.Errorf(containerHint(s.spec.Program),
 			"port %d is held by process %d (%s), which runs in other namespaces, probably in a container", s.spec.Port, p.pid, p.displayName())
 	}
 	return errhint.Errorf("stop the process, or correct start or probe in [certificate.service]",
 		"port %d is held by process %d (%s), which is not %s", s.spec.Port, p.pid, p.displayName(), s.spec.Program)
+}
+
+// containerHint returns the hint for a port that a container holds. Keylime's profiles refuse reload,
+// so they need another remedy than other services.
+func containerHint(program string) string {
+	switch program {
+	case "keylime_verifier", "keylime_registrar":
+		return `stop the process. Alternatively, give the container a unit, and remove start. See "Run Keylime's servers in containers" in /usr/share/doc/omen/docs/keylime-containers.md`
+	case "keylime_agent", "keylime_push_model_agent":
+		return "run the Keylime agent on the host, because Omen cannot manage it in a container"
+	}
+	return "stop the process. Alternatively, set reload in [certificate.service] to a command that restarts it or its container, and remove start"
 }
 
 // isTrusted reports whether a process belongs to root or to the service's user.

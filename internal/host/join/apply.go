@@ -194,13 +194,22 @@ func (j *Join) missingServiceHint(err error) string {
 			continue
 		}
 		if _, lookErr := exec.LookPath(profile.Program); lookErr != nil {
-			return "install " + profile.Program + " on this host, because Omen does not install Keylime. Then try again"
+			return missingProgramHint(profile)
 		}
 		return "install the systemd unit of " + profile.Program + ", and try again. The package omen has the units of Keylime's servers in /usr/share/omen/keylime. " +
 			"For another unit, or without systemd, set unit or start under [certificate.service] in " + j.ConfigPath
 	}
 	return "install the service. If it is installed, specify in " + j.ConfigPath + " how the service starts, and then join again. Add a [[certificate]] with the service's profile, followed by " +
 		"[certificate.service] with unit = … or start = […]"
+}
+
+// missingProgramHint returns the hint for a Keylime component that has neither a unit nor a program on this host.
+func missingProgramHint(profile keylime.Profile) string {
+	hint := "install " + profile.Program + " on this host, because Omen does not install Keylime. Then try again"
+	if profile.Name == keylime.Verifier || profile.Name == keylime.Registrar {
+		hint += `. If the server runs in a container, it needs a unit. See "Run Keylime's servers in containers" in /usr/share/doc/omen/docs/keylime-containers.md`
+	}
+	return hint
 }
 
 // onlyUnlistedFailed reports whether a renewal of names has renewed all that the join command lists.

@@ -39,6 +39,16 @@ func TestHintForMissingKeylimeSaysToInstallIt(t *testing.T) {
 	}
 }
 
+func TestHintForMissingKeylimeServerLeadsToContainers(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	for program, want := range map[string]bool{"keylime_verifier": true, "keylime_registrar": true, "keylime_agent": false, "nginx": false} {
+		hint := new(Join).missingServiceHint(fmt.Errorf("%s: %w: none", program, service.ErrNotFound))
+		if strings.Contains(hint, "keylime-containers.md") != want {
+			t.Errorf("%s: %s", program, hint)
+		}
+	}
+}
+
 func TestResultNamesSitesThatLackCertificate(t *testing.T) {
 	c := agent.Certificate{Certificate: install.Certificate{Name: "web"}, Observed: observed.InUse}
 	for name, want := range map[string]int{"web": 1, "mail": 0} {
