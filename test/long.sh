@@ -70,7 +70,7 @@ prepare() {
 	services) test/setup/debian-root.sh debian-{root,services,programs,java,exim} debian-{11,13}{,-profiles} ;;
 	keylime)
 		test/setup/released-modules.sh e329787 # v0.2a
-		test/setup/debian-root.sh debian-web
+		test/setup/debian-root.sh debian-{root,web,containers}
 		;;
 	keylime-agent)
 		find_rust_agents

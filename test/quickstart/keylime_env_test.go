@@ -174,12 +174,14 @@ func (e *keylimeEnv) waitForKeylimeState(n keylimeNode, state string) {
 
 // tenantCurlCommand is a shell command that requests a URL with the tenant's client certificate. It is
 // much faster than keylime_tenant and, like that tool, does not check the server's name. It uses
-// Omen's certificate if one is installed, and otherwise the verifier's client certificate.
-const tenantCurlCommand = `if [ -e /etc/keylime/certs/tenant.crt ]
+// Omen's certificate if one is installed, and otherwise the verifier's client certificate. The variable
+// DATA_VOLUME names the directory that a container has as /var/lib/keylime.
+const tenantCurlCommand = `generated=${DATA_VOLUME:-/var/lib/keylime}/cv_ca
+if [ -e /etc/keylime/certs/tenant.crt ]
 then set -- /etc/keylime/certs/tenant.{crt,key}
-elif [ ! -e /var/lib/keylime/cv_ca ]
+elif [ ! -e "$generated" ]
 then set -- /etc/keylime/certs/verifier.{crt,key}
-else set -- /var/lib/keylime/cv_ca/client-{cert.crt,private.pem}
+else set -- "$generated"/client-{cert.crt,private.pem}
 fi; curl --silent --insecure --cert "$1" --key "$2" `
 
 const (

@@ -11,6 +11,7 @@
 #   debian-web           nginx and an SSH server (250 MB)
 #   debian-tenant        debian-web plus the tools that publish updates and sign IMA policies (300 MB)
 #   debian-automate      debian-web plus Ansible, cloud-init and dnf (400 MB)
+#   debian-containers    debian-web on Debian 13, plus Docker, Compose and Podman (700 MB)
 #   debian-java          Java, which has its own trust store
 #   debian-vm            a system with a kernel, for a VM (300 MB)
 #   debian-podman        Debian 13 with a kernel, nginx and Podman, for a VM
@@ -40,6 +41,8 @@ with_vm=$([ "$(dpkg --print-architecture)" != amd64 ] || echo yes)
 container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"
 web="systemd,dbus,apt,ca-certificates,curl,iproute2,nginx-light,openssh-server,openssh-client,sudo,python3,python3-gpg,tpm2-tools"
 services="$container,nginx-light,apache2,haproxy,postgresql,mosquitto"
+# Docker runs crun in a test host, because runc cannot run without cgroups.
+engines="docker.io,docker-cli,docker-compose,iptables,podman,crun,procps"
 # The programs with a built-in profile that are not already in $services.
 programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,dovecot-imapd,postfix,bind9,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,nats-server,rabbitmq-server"
 java="systemd,dbus,ca-certificates,curl,nginx-light,default-jre-headless"
@@ -119,6 +122,7 @@ main() {
     # Ansible's package modules need python3-apt and dnf. The test signs a copy of the repository with gpg, rpm and createrepo-c.
     # shellcheck disable=SC2016 # mmdebstrap sets $1. With only NoCloud, cloud-init contacts no metadata service.
     build_root debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'
+    build_root debian-containers "$web,$engines" trixie
     build_root debian-services "$services"
     build_root debian-programs "$programs"
     # shellcheck disable=SC2016 # mmdebstrap sets $1. Java's package needs this directory for its symlinks.

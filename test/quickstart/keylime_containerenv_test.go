@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/wait"
+)
+
+// A test host is itself a container, with read-only cgroup controllers and no kernel keyring. These
+// files make both engines do without them.
+const (
+	nestedRuntime = `#!/bin/bash
+for arg; do
+	args+=("$arg")
+	[ "$arg" != create ] || args+=(--no-new-keyring)
+done
+exec crun --cgroup-manager=disabled "${args[@]}"
+`
+	nestedDockerConfig  = `{"default-runtime": "nested", "runtimes": {"nested": {"path": "/usr/local/bin/nested-runtime"}}}`
+	nestedPodmanConfig  = "[containers]\nkeyring = false\ncgroups = \"disabled\"\ndefault_sysctls = []\ndefault_ulimits = []\n"
+	nestedQuadletConfig = "[Container]\nCgroupsMode=disabled\n"
+)
+
+// importImagesScript gives the engine in $0 three images with the names and entry points of Keylime's
+// own, so that the shipped files run unchanged.
+const importImagesScript = `set -e
+for component in verifier registrar tenant; do
+	"$0" import --change "ENTRYPOINT [\"keylime_$component\"]" /opt/image.tar quay.io/keylime/keylime_$component:v7.14.3
+done`
+
+const serverUnits = "keylime_verifier.service keylime_registrar.service"
+
+// A containerSite has the host "bao", with OpenBao and a container engine but no Keylime, and a
+// node with a Keylime agent. The engine runs only inside that host.
+type containerSite struct {
+	*keylimeEnv
+	node keylimeNode
+	uuid string // of the node's Keylime agent, once it has registered
+}
+
+// newContainerSite boots both hosts. engine is "docker" or "podman".
+func newContainerSite(t *testing.T, engine string) *containerSite {
+	t.Helper()
+	runtime.LockOSThread() // the containers are killed when this thread exits
+	tools := must.Get(testnet.FindTools())(t)
+	createBridge(t)
+	private, public := newSSHKeyPair(t)
+	server := startServerFromImage(t, tools, "debian-containers.tar", private, buildKeylimeImage(t, tools)+":/opt/image.tar")
+	s := &containerSite{keylimeEnv: &keylimeEnv{debianHost: server, tools: tools, sshKey: public}}
+	logOnFailure(server)
+	s.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(s.name)))
+	s.WriteFile("/usr/local/bin/nested-runtime", nestedRuntime)
+	s.WriteFile("/etc/docker/daemon.json", nestedDockerConfig)
+	s.WriteFile("/etc/containers/containers.conf", nestedPodmanConfig)
+	s.WriteFile("/etc/containers/systemd/container.d/nested.conf", nestedQuadletConfig)
+	s.mustRun("chmod +x /usr/local/bin/nested-runtime && systemctl enable openbao.service network.service && systemctl disable nginx.service")
+	if engine == "docker" {
+		s.mustRun("systemctl restart docker.service")
+	} else {
+		s.mustRun("systemctl disable --now docker.socket docker.service containerd.service")
+	}
+	s.mustRun("sh -c '" + importImagesScript + "' " + engine)
+	s.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb")
+	s.follow("docs/keylime-containers.md#install-omen")
+	s.pollFaster()
+
+	script := &scriptSite{keylimeEnv: s.keylimeEnv}
+	script.addAgentHost()
+	s.node = script.node
+	return s
+}
+
+// buildKeylimeImage returns the path of a root file system archive with Keylime's programs and stock
+// configuration.
+func buildKeylimeImage(t *testing.T, tools testnet.Tools) string {
+	t.Helper()
+	dir := t.TempDir()
+	root := filepath.Join(dir, "root")
+	archive := filepath.Join(dir, "image.tar")
+	must.OK(t, debian.Root(root).Unpack(t.Context(), tools.Module, "debian-root.tar"))
+	nstest.Run(t, "sh", "-ec", `cp -a --parents "$1" "$0"
+		ln -s "$1"/bin/keylime* "$0/usr/bin/"
+		install -D -m 0600 -t "$0/etc/keylime" "$1"/share/keylime/*.conf
+		tar -C "$0" -cf "$2" .
+		rm -r "$0"`, root, tools.Venv, archive)
+	return archive
+}
+
+// follow runs a section of the manual on the server.
+func (s *containerSite) follow(path string, sections ...string) {
+	s.t.Helper()
+	p := page{path: path, sections: sections, values: map[string]string{"POLICY": "base", "UUID": s.uuid}}
+	if s.node.debianHost == nil {
+		runPage(s.t, s.tools.Module, p, s.debianHost)
+		return
+	}
+	s.runPage(s.node, p)
+}
+
+// waitForServers waits until both servers respond. A published port opens before its server does.
+func (s *containerSite) waitForServers() {
+	s.t.Helper()
+	s.waitForSuccess(serversRespondCommand)
+}
+
+const serversRespondCommand = "curl -sSk --max-time 5 https://127.0.0.1:8881/version && curl -sSk --max-time 5 https://127.0.0.1:8891/version"
+
+// servedSerials returns the serial numbers of the certificates that the verifier and the registrar present.
+func (s *containerSite) servedSerials() []string {
+	s.t.Helper()
+	return strings.Fields(s.mustRun("for port in 8881 8891; do " +
+		"openssl s_client -connect 127.0.0.1:$port </dev/null 2>/dev/null | openssl x509 -noout -serial || exit; done"))
+}
+
+// wantNewCertificates checks that both servers present other certificates than before, which are the
+// installed certificates, and that attestation continues.
+func (s *containerSite) wantNewCertificates(before []string) {
+	s.t.Helper()
+	for i, serial := range s.servedSerials() {
+		if serial == before[i] {
+			s.t.Errorf("a server still presents the certificate with %s", serial)
+		}
+	}
+	s.expect(0, "omen-agent verify")
+	s.waitForAttestations(s.uuid)
+	s.waitForNoProblems()
+}
+
+func (s *containerSite) renew() {
+	s.t.Helper()
+	before := s.servedSerials()
+	s.expect(0, "time omen renew bao")
+	s.wantNewCertificates(before)
+}
+
+// rebootWithSealedKeys shuts the server down and boots it. The TPM alone must restore the keys, because
+// OpenBao stays sealed until attestation has resumed.
+func (s *containerSite) rebootWithSealedKeys() {
+	s.t.Helper()
+	s.expect(0, "realpath /etc/keylime/certs/{verifier,registrar}.key", "^/run/.*/verifier.key$", "^/run/.*/registrar.key$")
+	s.mustRun("systemd-run --no-block systemctl poweroff")
+	s.pollSlowly("true", func(_ string, ok bool) bool { return !ok })
+	must.Get(tpm2.Shutdown{ShutdownType: tpm2.TPMSUClear}.Execute(s.tpm))(s.t)
+	s.cutPowerAndBoot()
+
+	s.waitForOutput("systemctl is-active "+serverUnits, `\Aactive\nactive$`)
+	s.waitForAttestations(s.uuid)
+	s.expect(2, "bao status", "Sealed +true")
+	s.unseal()
+	s.waitForNoProblems()
+}
+
+// cutPowerAndBoot returns as soon as the server can run commands, long before its boot has finished.
+func (s *containerSite) cutPowerAndBoot() {
+	s.t.Helper()
+	must.OK(s.t, s.PowerOff())
+	must.OK(s.t, s.tpm.Reboot())
+	must.OK(s.t, s.StartBoot())
+	wait.ForSuccess(s.t, time.Minute, func(context.Context) error { return s.FindLeader() })
+}
+
+func (s *containerSite) unseal() {
+	s.t.Helper()
+	s.waitForSuccess("bao operator unseal " + s.unsealKey)
+}
+
+// wantVariableNamed checks that a renewal refuses to start, and that Omen names the variable in the
+// verifier's container that overrides a TLS setting.
+func (s *containerSite) wantVariableNamed(variable string) {
+	s.t.Helper()
+	const invocations = "systemctl show --value --property=InvocationID " + serverUnits
+	message := "environment variable " + variable + ": setting is overridden"
+	s.waitForServers()
+	before := s.mustRun(invocations)
+	s.expect(0, "! omen-agent verify", message)
+	s.expect(0, "! omen-agent renew", message)
+	if s.mustRun(invocations) != before {
+		s.t.Error("the refused renewal restarted a server")
+	}
+	s.expect(0, "cat /run/keylime_verifier.env", `\A`+variable+`=\s*\z`)
+}
+
+// attestNewSite follows the Keylime guide until the verifier attests the node.
+func (s *containerSite) attestNewSite() {
+	s.t.Helper()
+	s.follow("docs/keylime.md#set-up-keylime-with-omen", "1. Create the CAs", "2. Describe your hosts", "3. Apply the file")
+	s.uuid = s.mustRun(verifierAgentCommand + " | grep -oE '[0-9a-f-]{36,}'")
+	s.waitForAttestations(s.uuid)
+	s.expect(0, "omen-agent verify")
+	s.waitForNoProblems()
+}
