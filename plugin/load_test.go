@@ -264,6 +264,22 @@ func TestEKCacheEntryExpiresWithChain(t *testing.T) {
 	}
 }
 
+// A chip whose certificate has expired logs in, and its chain is verified only once.
+func TestExpiredHardwareEKIsCached(t *testing.T) {
+	f := newTxFleetFixture(t)
+	f.write("config", map[string]any{"virtual_roots": "", "hardware_roots": f.vendor.PEM()})
+	f.write("role/"+string(methodAllowList), map[string]any{"ek_classes": "hardware"})
+	tpm := f.newTPM()
+	tpm.EKCertificate = must.Get(f.vendor.Certify(tpm.EK.Public(), func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }))(t)
+	f.enrol("spire", tpm)
+	f.mustLogin(tpm, loginAs(methodAllowList))
+	first := f.backend.ekCache.entries.Values()
+	f.mustLogin(tpm, loginAs(methodAllowList))
+	if len(first) != 1 || !slices.Equal(first, f.backend.ekCache.entries.Values()) {
+		t.Error("the second login verified the chain again")
+	}
+}
+
 // The EK cache stays bounded no matter how a client varies the certificates that it sends.
 func TestEKCacheIsBounded(t *testing.T) {
 	f := newTxFleetFixture(t)

@@ -19,6 +19,7 @@ const maxChainLength = 1 + attest.MaxIntermediates + 1
 type trustedChain struct {
 	class               attest.EKClass
 	notBefore, notAfter time.Time
+	firstExpiringCA     *x509.Certificate   // the CA that expires at notAfter; nil if the EK certificate does
 	issuerKey           []byte              // DER SubjectPublicKeyInfo of the EK certificate's issuer
 	hostIntermediates   [][sha256.Size]byte // hashes of the intermediates that only the host supplied
 	allowsUnnamedTPM    bool                // whether the root is googleConfidentialVMRoot
@@ -34,32 +35,38 @@ const googleConfidentialVMRoot = "56a613f57126a385dd6949294e93b0b566f96ab0573be0
 //
 //   - r is not nil or the zero value
 //   - the intermediates from the host are acceptable, see intermediatePool
-//   - a chain to a trusted root exists in which every certificate is valid at now
+//   - a chain to a trusted root exists in which no certificate becomes valid after now
 //   - the chain has between two and maxChainLength certificates
+//   - the chain has not expired, unless its class is hardware
 //
-// If there are several chains, selectWeakestChain picks one. If the host sent only configured
+// If there are several chains, selectChain picks one. If the host sent only configured
 // intermediates, verifyChain first tries cachedChains, which avoids verifying the CA certificates'
 // signatures again.
 func (r *Roots) verifyChain(ek *x509.Certificate, hostIntermediates [][]byte, now time.Time) (*trustedChain, error) {
 	if r == nil || r.roots == nil {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "no trusted roots are configured: set builtin_roots or hardware_roots in config")
 	}
+	if now.IsZero() { // as in crypto/x509
+		now = time.Now()
+	}
 	r.subjects.canonicalizeIssuer(ek)
-	pool, err := r.intermediatePool(hostIntermediates)
+	sent := expiries{}
+	sent.hide(ek)
+	pool, err := r.intermediatePool(hostIntermediates, sent)
 	if err != nil {
 		return nil, err
 	}
 	if pool == r.intermediates {
-		if best := r.selectWeakestChain(r.cachedChains(ek, now)); best != nil {
-			return best, nil
+		if found := r.summarizeChains(r.cachedChains(ek, now), sent); found != nil {
+			return selectChain(found, now)
 		}
 	}
 	chains, err := ek.Verify(r.verifyOptions(pool, now))
 	if err != nil {
 		return nil, r.chainRefusal(ek, hostIntermediates, err)
 	}
-	if best := r.selectWeakestChain(chains); best != nil {
-		return best, nil
+	if found := r.summarizeChains(chains, sent); found != nil {
+		return selectChain(found, now)
 	}
 	return nil, attest.Refuse(attest.RuleEKCertificate, "certificate chain has more than %d certificates", maxChainLength)
 }
@@ -73,27 +80,18 @@ func (r *Roots) verifyOptions(intermediates *x509.CertPool, now time.Time) x509.
 	}
 }
 
-// selectWeakestChain returns the chain whose root has the weakest class. If several chains tie, it
-// picks the chain that is valid longest. It ignores chains that have an invalid length or do not
-// end at a configured root, and returns nil if no chain remains.
-func (r *Roots) selectWeakestChain(chains [][]*x509.Certificate) *trustedChain {
-	var best *trustedChain
-	lowestRank := len(rootClasses)
+// summarizeChains summarizes the given chains. It ignores chains that have an invalid length or do
+// not end at a configured root.
+func (r *Roots) summarizeChains(chains [][]*x509.Certificate, sent expiries) (summaries []*trustedChain) {
 	for _, certificates := range chains {
 		rank, known := r.rootRank[string(certificates[len(certificates)-1].Raw)]
 		// A chain of length one is an EK certificate that was configured as its own root. No vendor
 		// has certified it.
-		if !known || len(certificates) < 2 || len(certificates) > maxChainLength || rank > lowestRank {
-			continue
-		}
-		c := newTrustedChain(rootClasses[rank], certificates)
-		c.hostIntermediates = r.unconfiguredIntermediateHashes(certificates[1 : len(certificates)-1])
-		if rank < lowestRank || c.outlasts(best) {
-			best = c
-			lowestRank = rank
+		if known && len(certificates) >= 2 && len(certificates) <= maxChainLength {
+			summaries = append(summaries, r.newTrustedChain(rootClasses[rank], certificates, sent))
 		}
 	}
-	return best
+	return summaries
 }
 
 // unconfiguredIntermediateHashes returns the SHA-256 of each certificate in intermediates that is not a
@@ -109,19 +107,21 @@ func (r *Roots) unconfiguredIntermediateHashes(intermediates []*x509.Certificate
 
 // newTrustedChain summarizes a verified chain that starts with the EK certificate. Its validity
 // period is the intersection of the validity periods of all certificates.
-func newTrustedChain(class attest.EKClass, certificates []*x509.Certificate) *trustedChain {
+func (r *Roots) newTrustedChain(class attest.EKClass, certificates []*x509.Certificate, sent expiries) *trustedChain {
 	rootKeyHash := sha256.Sum256(certificates[len(certificates)-1].RawSubjectPublicKeyInfo)
 	c := &trustedChain{
 		class: class, allowsUnnamedTPM: hex.EncodeToString(rootKeyHash[:]) == googleConfidentialVMRoot,
-		notBefore: certificates[0].NotBefore, notAfter: certificates[0].NotAfter,
-		issuerKey: certificates[1].RawSubjectPublicKeyInfo,
+		notBefore: certificates[0].NotBefore, notAfter: r.expiryOf(certificates[0], sent),
+		hostIntermediates: r.unconfiguredIntermediateHashes(certificates[1 : len(certificates)-1]),
+		issuerKey:         certificates[1].RawSubjectPublicKeyInfo,
 	}
 	for _, certificate := range certificates[1:] {
 		if certificate.NotBefore.After(c.notBefore) {
 			c.notBefore = certificate.NotBefore
 		}
-		if certificate.NotAfter.Before(c.notAfter) {
-			c.notAfter = certificate.NotAfter
+		if expiry := r.expiryOf(certificate, sent); expiry.Before(c.notAfter) {
+			c.notAfter = expiry
+			c.firstExpiringCA = certificate
 		}
 	}
 	return c
@@ -138,10 +138,10 @@ func (c *trustedChain) outlasts(other *trustedChain) bool {
 
 // intermediatePool returns a pool of the configured intermediates and those that the host sent.
 // Each certificate from the host must be within the size limit. Unless it is already configured, it
-// must also parse and have an allowed key.
+// must also parse and have an allowed key, and its expiry is moved to sent.
 //
 // If the host sent nothing new, the result is r.intermediates itself and not a copy.
-func (r *Roots) intermediatePool(hostIntermediates [][]byte) (*x509.CertPool, error) {
+func (r *Roots) intermediatePool(hostIntermediates [][]byte, sent expiries) (*x509.CertPool, error) {
 	pool := r.intermediates
 	for i, der := range hostIntermediates {
 		if len(der) > attest.MaxCertificate {
@@ -161,6 +161,7 @@ func (r *Roots) intermediatePool(hostIntermediates [][]byte) (*x509.CertPool, er
 			pool = pool.Clone()
 		}
 		r.subjects.canonicalizeIssuer(c)
+		sent.hide(c)
 		pool.AddCert(c)
 	}
 	return pool, nil

@@ -26,8 +26,9 @@ type cachedIssuer struct {
 	cache       atomic.Pointer[issuerChains]
 }
 
-// issuerChains holds all chains from an intermediate to a root that are valid during the half-open
-// interval [from, until). A zero time means that the interval is unbounded on that side.
+// issuerChains holds all chains from an intermediate to a root that exist during the half-open
+// interval [from, until), including expired chains. A zero time means that the interval is unbounded
+// on that side.
 type issuerChains struct {
 	from, until     time.Time
 	chains          [][]*x509.Certificate // each chain starts with the intermediate
@@ -82,11 +83,11 @@ func (r *Roots) cachedChains(ek *x509.Certificate, now time.Time) (chains [][]*x
 }
 
 // canUseCache reports whether cached chains may be used for an EK certificate. The certificate must
-// not be a configured root, must be valid at the non-zero time now, and must have no unhandled
-// critical extensions and no constraint extensions.
+// not be a configured root, must have become valid by the non-zero time now, and must have no
+// unhandled critical extensions and no constraint extensions.
 func (r *Roots) canUseCache(ek *x509.Certificate, now time.Time) bool {
 	_, isRoot := r.rootRank[string(ek.Raw)]
-	return !isRoot && !now.IsZero() && !now.Before(ek.NotBefore) && !now.After(ek.NotAfter) &&
+	return !isRoot && !now.IsZero() && !now.Before(ek.NotBefore) &&
 		len(ek.UnhandledCriticalExtensions) == 0 && !hasConstraints(ek)
 }
 
@@ -131,8 +132,8 @@ func satisfiesPathLengths(chain []*x509.Certificate) bool {
 	return true
 }
 
-// stableInterval returns the interval around now in which no configured certificate becomes valid
-// or expires. until is exclusive, and a zero time means that there is no bound.
+// stableInterval returns the interval around now in which no configured certificate becomes valid.
+// until is exclusive, and a zero time means that there is no bound.
 func (r *Roots) stableInterval(now time.Time) (from, until time.Time) {
 	i, exact := slices.BinarySearchFunc(r.validityChanges, now, time.Time.Compare)
 	if exact {
@@ -148,14 +149,13 @@ func (r *Roots) stableInterval(now time.Time) (from, until time.Time) {
 }
 
 // buildIndex groups the configured certificates by subject, and records the times at which any of
-// them becomes valid or expires.
+// them becomes valid.
 func (r *Roots) buildIndex(roots, intermediates []*x509.Certificate) {
 	r.issuersBySubject = make(map[string]*issuerGroup)
 	r.subjects = make(subjectIndex)
 	register := func(c *x509.Certificate) *issuerGroup {
 		r.subjects.add(c)
-		// A certificate is still valid at NotAfter, and expires one nanosecond later.
-		r.validityChanges = append(r.validityChanges, c.NotBefore, c.NotAfter.Add(1))
+		r.validityChanges = append(r.validityChanges, c.NotBefore)
 		name := string(c.RawSubject)
 		if r.issuersBySubject[name] == nil {
 			r.issuersBySubject[name] = &issuerGroup{}

@@ -156,16 +156,16 @@ func linearChainCases(t *testing.T, now time.Time) []chainCase {
 		{name: "root taken out", hardware: certificatesOf(newTestCA(t, elliptic.P256())), intermediates: certs[:3], ek: ek(2, nil)},
 		{name: "no roots", intermediates: certs[:3], ek: ek(2, nil)},
 		{name: "a link is missing", hardware: root, intermediates: certs[2:3], ek: ek(2, nil)},
-		{name: "EK expired", hardware: root, intermediates: certs[1:2], ek: ek(1, validUntil(now.Add(-time.Minute)))},
+		{name: "EK expired", hardware: root, intermediates: certs[1:2], ek: ek(1, validUntil(now.Add(-time.Minute))), wantCached: 1, wantClass: hardware},
 		{name: "EK not yet valid", hardware: root, intermediates: certs[1:2], ek: ek(1, validFrom(now.Add(time.Minute)))},
 		{name: "EK signed by another of the name", hardware: root, intermediates: certs[1:2], ek: impostor.issueEK(t, public, nil)},
 		{name: "EK tampered", hardware: root, intermediates: certs[1:2], ek: flipBit(ek(1, nil), -1)},
-		{name: "issuer expired", hardware: root, intermediates: certificatesOf(expiredCA), ek: expiredCA.issueEK(t, public, nil)},
-		{name: "upper expired", hardware: root, intermediates: certificatesOf(expiredCA, childOfExpiredCA), ek: childOfExpiredCA.issueEK(t, public, nil)},
+		{name: "issuer expired", hardware: root, intermediates: certificatesOf(expiredCA), ek: expiredCA.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
+		{name: "upper expired", hardware: root, intermediates: certificatesOf(expiredCA, childOfExpiredCA), ek: childOfExpiredCA.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
 		{name: "upper expires, before", hardware: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), wantCached: 1, wantClass: hardware},
-		{name: "upper expires, its last moment", hardware: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), timeOffset: soon.Sub(now), wantCached: 1, wantClass: hardware},
-		{name: "upper expires, after", hardware: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), timeOffset: soon.Sub(now) + 1},
-		{name: "root expired", hardware: root, intermediates: certs[1:2], ek: ek(1, validUntil(now.Add(72*time.Hour))), timeOffset: 48 * time.Hour},
+		{name: "upper expires, its last moment", virtual: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), timeOffset: soon.Sub(now), wantCached: 1, wantClass: attest.ClassVirtual},
+		{name: "upper expires, after", virtual: root, intermediates: certificatesOf(expiringCA, childOfExpiringCA), ek: childOfExpiringCA.issueEK(t, public, nil), timeOffset: soon.Sub(now) + 1, wantCached: 1},
+		{name: "root expired", hardware: root, intermediates: certs[1:2], ek: ek(1, validUntil(now.Add(72*time.Hour))), timeOffset: 48 * time.Hour, wantCached: 1, wantClass: hardware},
 	}
 }
 
@@ -200,7 +200,7 @@ func crossSignedCases(t *testing.T, now time.Time) []chainCase {
 		{name: "cross-signed by the one that lasts longer", virtual: weakRoot, intermediates: list{shortLived, crossCert}, ek: ek, wantCached: 2, wantClass: virtual},
 		{name: "cross-signed higher up", hardware: strongRoot, virtual: weakRoot, intermediates: list{lowerCA.certificate, middleCA.certificate, crossMiddle}, ek: lowerEK, wantCached: 2, wantClass: virtual},
 		{name: "cross-signed by an untrusted root", hardware: strongRoot, intermediates: list{issuerCert, crossCert}, ek: ek, wantCached: 1, wantClass: hardware},
-		{name: "cross-signed, and that expired", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, expired}, ek: ek, wantCached: 1, wantClass: hardware},
+		{name: "cross-signed, and that expired", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, expired}, ek: ek, wantCached: 2, wantClass: hardware},
 		{name: "cross-signed, not yet", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, wantCached: 1, wantClass: hardware},
 		{name: "cross-signed, now", hardware: strongRoot, virtual: weakRoot, intermediates: list{issuerCert, notYetValid}, ek: ek, timeOffset: notBefore.Sub(now), wantCached: 2, wantClass: virtual},
 		{name: "two keys of a name", hardware: strongRoot, intermediates: list{issuerCert, sameNameCA.certificate}, ek: ek, wantCached: 1, wantClass: hardware},
@@ -335,7 +335,7 @@ func TestChainCacheRespectsValidityPeriods(t *testing.T) {
 		want   attest.EKClass
 	}{
 		{now, 1, attest.ClassVirtual}, {notBefore.Add(-1), 1, attest.ClassVirtual}, {notBefore, 2, attest.ClassVirtual},
-		{notAfter, 2, attest.ClassVirtual}, {notAfter.Add(1), 1, attest.ClassHardware},
+		{notAfter, 2, attest.ClassVirtual}, {notAfter.Add(1), 2, attest.ClassHardware},
 	}
 	check := func(n int) {
 		tc := cases[n]

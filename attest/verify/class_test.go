@@ -104,7 +104,7 @@ func TestCheckEKReturnsChainValidity(t *testing.T) {
 		x.NotAfter = notAfter
 	})
 	der := issuer.issueEK(t, f.tpm.EK.Public(), nil)
-	r, err := verify.ParseRoots(hardwareBundle(toPEM(root.certificate)), toPEM(issuer.certificate))
+	r, err := verify.ParseRoots(bundlesByClass{attest.ClassFirmware: toPEM(root.certificate)}, toPEM(issuer.certificate))
 	must.OK(t, err)
 	ek, err := verify.CheckEK(der, nil, r, time.Now())
 	wantRule(t, err, "")

@@ -51,7 +51,8 @@ type EK struct {
 	Sent [][sha256.Size]byte
 
 	// NotBefore and NotAfter delimit the period in which all certificates of the accepted chain are
-	// valid. The result of the verification does not hold outside this period.
+	// valid. The result of the verification does not hold outside this period. If the chain of a
+	// hardware TPM has already expired, the result holds indefinitely, and NotAfter is in the year 9999.
 	NotBefore, NotAfter time.Time
 
 	// Manufacturer, Model and Firmware describe the TPM, as stated in the certificate. They are
@@ -79,8 +80,8 @@ type EK struct {
 //     (ek-weak).
 //   - Each intermediate is within the size limit (size). Unless it is configured, it parses and has
 //     an allowed key (ek-certificate).
-//   - A chain of two to seven certificates, all valid at now, leads to a trusted root
-//     (ek-certificate).
+//   - A chain of two to seven certificates leads to a trusted root. All are valid at now or, for
+//     the class hardware, were valid at the chain's earliest expiry (ek-certificate).
 //   - The certificate has the extended key usage of an EK and names its TPM, unless the root is
 //     Google's CA for Confidential VMs (ek-certificate).
 func CheckEK(der []byte, intermediates [][]byte, roots *Roots, now time.Time) (*EK, error) {

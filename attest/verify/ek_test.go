@@ -127,7 +127,7 @@ func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 		{"tampered signature", flipBit(f.tpm.EKCertificate, -1), attest.RuleEKCertificate},
 		{"self-signed", provertest.SelfSign(t, f.tpm.EK), attest.RuleEKCertificate},
 		{"foreign root", provertest.NewVendor(t).Certify(t, public, nil), attest.RuleEKCertificate},
-		{"expired", mutatedCert(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }), attest.RuleEKCertificate},
+		{"expired before it became valid", mutatedCert(func(x *x509.Certificate) { x.NotAfter = x.NotBefore.Add(-time.Minute) }), attest.RuleEKCertificate},
 		{"not yet valid", mutatedCert(func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Minute) }), attest.RuleEKCertificate},
 		{"no TCG EKU", mutatedCert(func(x *x509.Certificate) { x.UnknownExtKeyUsage = nil }), attest.RuleEKCertificate},
 		{"server certificate", mutatedCert(func(x *x509.Certificate) {
@@ -155,7 +155,7 @@ func TestCheckEKRejectsInvalidCertificates(t *testing.T) {
 
 func TestCheckEKUsesGivenTime(t *testing.T) {
 	f := newFixture(t)
-	trustedRoots := mustParseRoots(t, f.vendor.PEM())
+	trustedRoots := must.Get(verify.ParseRoots(bundlesByClass{attest.ClassVirtual: []byte(f.vendor.PEM())}, nil))(t)
 	_, err := verify.CheckEK(f.tpm.EKCertificate, nil, trustedRoots, time.Now().Add(48*time.Hour))
 	wantRule(t, err, attest.RuleEKCertificate)
 	_, err = verify.CheckEK(f.tpm.EKCertificate, nil, trustedRoots, time.Now().Add(-48*time.Hour))

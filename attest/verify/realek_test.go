@@ -89,7 +89,11 @@ func TestCheckEKWithRealCertificates(t *testing.T) {
 				t.Errorf("%s %s, want %s %s", ek.Class, got, tc.class, tc.tpm)
 			}
 			_, err = verify.CheckEK(der, nil, trusted, now.AddDate(100, 0, 0))
-			wantRule(t, err, attest.RuleEKCertificate)
+			if tc.class == attest.ClassHardware { // a chip outlives its certificate
+				wantRule(t, err, "")
+			} else {
+				wantRule(t, err, attest.RuleEKCertificate)
+			}
 		})
 	}
 }

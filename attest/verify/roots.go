@@ -30,7 +30,8 @@ type Roots struct {
 	knownIntermediates map[string]struct{}     // set of DER intermediates
 	issuersBySubject   map[string]*issuerGroup // intermediates, keyed by DER subject
 	subjects           subjectIndex            // roots and intermediates, keyed by normalized subject
-	validityChanges    []time.Time             // sorted times at which a certificate becomes valid or expires
+	validityChanges    []time.Time             // sorted times at which a certificate becomes valid
+	expiries           expiries                // the real expiry of each root and intermediate
 }
 
 // ParseRoots parses one PEM bundle of roots for each TPM class, and one PEM bundle of
@@ -49,7 +50,7 @@ type Roots struct {
 func ParseRoots(roots map[attest.EKClass][]byte, intermediates []byte) (*Roots, error) {
 	r := &Roots{
 		roots: x509.NewCertPool(), intermediates: x509.NewCertPool(),
-		rootRank: make(map[string]int), knownIntermediates: make(map[string]struct{}),
+		rootRank: make(map[string]int), knownIntermediates: make(map[string]struct{}), expiries: expiries{},
 	}
 	rootCerts, err := r.addRoots(roots)
 	if err != nil {
@@ -59,6 +60,7 @@ func ParseRoots(roots map[attest.EKClass][]byte, intermediates []byte) (*Roots, 
 	err = parseBundle(intermediates, func(c *x509.Certificate) error {
 		if _, duplicate := r.knownIntermediates[string(c.Raw)]; !duplicate {
 			r.knownIntermediates[string(c.Raw)] = struct{}{}
+			r.expiries.hide(c)
 			r.intermediates.AddCert(c)
 			intermediateCerts = append(intermediateCerts, c)
 		}
@@ -86,6 +88,7 @@ func (r *Roots) addRoots(bundles map[attest.EKClass][]byte) (certs []*x509.Certi
 			}
 			classByKey[key] = class
 			r.rootRank[string(c.Raw)] = rank
+			r.expiries.hide(c)
 			r.roots.AddCert(c)
 			certs = append(certs, c)
 			return nil

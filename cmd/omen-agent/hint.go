@@ -11,11 +11,15 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/tpm"
 )
 
 // serverHint returns the hint for a failed request to OpenBao.
 func serverHint(err error, e *bao.Error) string {
+	if errors.Is(err, ekexpiry.ErrExpired) {
+		return ekexpiry.Hint + ticketConsumedHint(err)
+	}
 	if e.Rule == attest.RuleEKCertificate && strings.Contains(err.Error(), "CN=swtpm-localca") {
 		return swtpmHint + ticketConsumedHint(err)
 	}
@@ -90,6 +94,7 @@ var ruleHints = map[attest.Rule]string{
 	attest.RuleEKCertificate: "OpenBao does not trust this TPM's endorsement key (EK), or the role does not accept its class. OpenBao's log says which." +
 		" For a virtual machine, run \"omen init --virtual-roots FILE\" with the hypervisor's CAs, which also adds virtual to the role's ek_classes." +
 		" If the log names a missing CA, add it to ek_intermediates in auth/tpm/config (\"omen-agent identity --output json\" shows the EK certificate)." +
+		` If the log names an expiry, see "An EK certificate has expired" in /usr/share/doc/omen/docs/plugin/ek-certificates.md.` +
 		" If the TPM has no EK certificate, \"omen apply <host>\" downloads one from AMD or Intel. To admit the TPM without one," +
 		" set tpm = \"uncertified:<TPM ID>\" in fleet.toml",
 	attest.RuleEKWeak:    "OpenBao does not accept this type of endorsement key. Select another type with ek in [tpm]",

@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/tpm"
 )
 
@@ -17,6 +18,13 @@ func TestHintForChangingPCRsNamesRoleOnlyForLogin(t *testing.T) {
 		if hint := hintFor(cause); !strings.Contains(hint, "IMA") || strings.Contains(hint, "role") != want {
 			t.Errorf("the hint for %q is %q", cause, hint)
 		}
+	}
+}
+
+func TestExpiredEKCertificateGetsOnlyItsOwnHint(t *testing.T) {
+	refusal := &bao.Error{Kind: bao.KindRefused, Rule: attest.RuleEKCertificate}
+	if hint := hintFor(fmt.Errorf("%w: %w", refusal, ekexpiry.ErrExpired)); hint != ekexpiry.Hint {
+		t.Error(hint)
 	}
 }
 

@@ -6,10 +6,14 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
+	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 )
 
 // LacksEKCertificate reports whether err occurred because the TPM stores no EK certificate and the
@@ -29,12 +33,28 @@ func WithoutEKCertificate(c config.TPM) *config.TPM {
 	return &c
 }
 
+// withEKExpiry adds the expiry of the certificates in request to an ek-certificate rejection. It
+// returns any other error unchanged.
+func withEKExpiry(err error, request *attest.ChallengeRequest) error {
+	if step.RuleOf(err) != attest.RuleEKCertificate {
+		return err
+	}
+	if expiry := ekexpiry.Check(request.EKCertificate, request.Intermediates, time.Now()); expiry != nil {
+		return fmt.Errorf("%w: %w", err, expiry)
+	}
+	return err
+}
+
 // EKIssuerNote returns text to append to an ek-certificate rejection, or "" if no certificate can be
 // read. The text names the issuer of the last certificate in this host's EK chain, which is most
-// likely the CA that OpenBao lacks. OpenBao's own response contains only the rule.
+// likely the CA that OpenBao lacks. OpenBao's own response contains only the rule. If a
+// certificate has expired, the text is empty, because another CA would probably not help.
 func EKIssuerNote(ctx context.Context, c *config.TPM) string {
 	identity, err := Identify(ctx, c, attest.Selection{Bank: "sha256", PCRs: []int{0}})
 	if err != nil {
+		return ""
+	}
+	if ekexpiry.Check(identity.EKCertificate, identity.Intermediates, time.Now()) != nil {
 		return ""
 	}
 	der := identity.EKCertificate

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/vendors"
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 )
 
 // AcceptanceCheck names the check whose result is worth showing even if it passes.
@@ -52,6 +53,8 @@ func predictAcceptance(identity *host.Identity, now time.Time) []Result {
 	}
 	ek, err := verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, now)
 	switch {
+	case ekexpiry.IsCauseOf(err):
+		return warningResult("", ekexpiry.Hint, refused+": %v", err)
 	case err != nil:
 		return warningResult("", "", refused+": %v", err)
 	case ek.Class == attest.ClassVirtual:

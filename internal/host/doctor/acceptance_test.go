@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -18,6 +19,16 @@ func TestRealTPMIsPredictedToBeAccepted(t *testing.T) {
 	block, _ := pem.Decode(must.Get(os.ReadFile("../../../attest/vendors/testdata/nuvoton-rsa.pem"))(t))
 	if got := predictAcceptance(&host.Identity{EKCertificate: block.Bytes}, time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)); got[0].Status != OK {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestExpiryIsPredictedByClass(t *testing.T) {
+	for name, want := range map[string]Result{"nuvoton-rsa": {Status: OK}, "intel-rsa": {Status: Warning, Hint: ekexpiry.Hint}} {
+		block, _ := pem.Decode(must.Get(os.ReadFile("../../../attest/vendors/testdata/" + name + ".pem"))(t))
+		got := predictAcceptance(&host.Identity{EKCertificate: block.Bytes}, time.Date(2070, 1, 1, 0, 0, 0, 0, time.UTC))[0]
+		if got.Status != want.Status || got.Hint != want.Hint {
+			t.Errorf("%s: %+v", name, got)
+		}
 	}
 }
 

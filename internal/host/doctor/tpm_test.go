@@ -173,7 +173,7 @@ var keyCheckTests = map[string]func(*testing.T){
 		h.wantResult("tpm-ek-certificate", Warning, "nothing proves that it is in a real TPM")
 		delete(h.tpm, "ek_certificate")
 		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, newEKCertificate(t, h.sim, time.Now().Add(-time.Hour))))
-		h.wantResult("tpm-ek-certificate", Problem, "expired")
+		h.wantResult("tpm-ek-certificate", OK, "EK certificate expired at")
 		must.OK(t, h.sim.DefineNV(0x1c00002, tpm2.TPMANV{OwnerRead: true, AuthRead: true}, []byte("no certificate")))
 		h.wantResult("tpm-ek-certificate", Problem, "not a certificate")
 	},

@@ -17,6 +17,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -26,7 +27,7 @@ func keyChecks() []Check {
 	return []Check{
 		{
 			Name: "tpm-ek-certificate", Area: AreaTPM, dependsOn: needs, run: checkEKCertificate,
-			Description: "The TPM's endorsement key (EK) has a valid certificate that matches the key.",
+			Description: "The TPM's endorsement key (EK) has a certificate that matches the key.",
 			Hint:        "set ek in [tpm] to a key that has a certificate. Alternatively, get the certificate from the vendor and set ek_certificate to its file",
 		},
 		{
@@ -69,6 +70,10 @@ func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
 	if reason := ekCertificateProblem(identity.EKCertificate, time.Now()); reason != "" {
 		return problemResult(string(identity.TPMID), "", "the certificate of the %s key %s", identity.EK, reason)
 	}
+	// Only OpenBao knows the TPM's class, so the checks tpm-accepted and login judge an expiry.
+	if expiry := ekexpiry.Check(identity.EKCertificate, identity.Intermediates, time.Now()); expiry != nil {
+		return okResult(string(identity.TPMID), "%s key, certified; %v, which OpenBao accepts only for the class hardware", identity.EK, expiry)
+	}
 	return okResult(string(identity.TPMID), "%s key, certified", identity.EK)
 }
 
@@ -88,8 +93,6 @@ func ekCertificateProblem(der []byte, now time.Time) string {
 	switch {
 	case err != nil:
 		return ""
-	case now.After(c.NotAfter):
-		return "expired at " + termsafe.Time(c.NotAfter)
 	case now.Before(c.NotBefore):
 		return "is not valid before " + termsafe.Time(c.NotBefore) + " (check this host's clock)"
 	case c.IsCA:

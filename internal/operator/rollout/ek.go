@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -91,6 +92,9 @@ func verifyDownloadedEKCert(bao *openbao.Client, der []byte, identity *remote.Id
 	}
 	ek, err := verify.CheckEK(der, nil, roots, time.Now())
 	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
+		if ekexpiry.IsCauseOf(refusal) {
+			return errors.New(refusal.Detail) // the caller's hint admits the TPM without a certificate
+		}
 		return errhint.Errorf("if a CA is missing, add it to ek_intermediates or to the roots in "+bao.AuthPath+"/config", "%s", refusal.Detail)
 	}
 	if err != nil {
@@ -139,12 +143,15 @@ func explainEKRefusal(bao *openbao.Client, identity *remote.Identity, err error)
 	if identity == nil || identity.EKCertificate == nil {
 		return
 	}
-	roots, err := trustedVendors(bao.Child())
-	if err != nil {
+	roots, readErr := trustedVendors(bao.Child())
+	if readErr != nil {
 		return
 	}
-	_, err = verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, time.Now())
-	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
+	_, checkErr := verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, time.Now())
+	if refusal, ok := errors.AsType[*attest.Refusal](checkErr); ok {
 		remoteErr.Message = refusalPrefix + ": " + refusal.Detail
+	}
+	if hinted, ok := errors.AsType[*errhint.Error](err); ok && ekexpiry.IsCauseOf(checkErr) {
+		hinted.Hint = ekexpiry.Hint // the host does not know the expiry of a CA that only OpenBao has
 	}
 }
