@@ -189,7 +189,7 @@ func awaitRegistrar(ctx context.Context, hs *hostState, c *change, agent *manage
 	if ip == "" || err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, registrarTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, registrarTimeout, &timeLimitError{limit: registrarTimeout})
 	defer cancel()
 	if err = probe.WaitListening(ctx, probe.Address(ip, port), nil); err == nil {
 		return nil
@@ -223,14 +223,48 @@ func serverAddress(settings keylime.Settings, client keylime.Profile, profile st
 	return settings.Get(server.Component+"_ip", ""), int(number), nil
 }
 
-// awaitListening waits until svc accepts connections. A service that was listening before the
-// change gets a longer timeout.
-func awaitListening(ctx context.Context, svc *managedService) error {
-	limit := service.StartTimeout(ctx, svc.controller)
-	if svc.initialState.wasRunning() && !svc.initialState.portClosed {
-		limit = svc.initialState.listenTimeout()
+// agentStartTimeout is the least time that a Keylime agent gets to listen. At its first start, it
+// creates two RSA keys in the TPM before it listens, and a slow TPM takes two minutes for each.
+const agentStartTimeout = 5 * time.Minute
+
+// A timeLimitError is the cause of a context that has reached a time limit. It names the limit,
+// and matches [context.DeadlineExceeded].
+type timeLimitError struct {
+	limit   time.Duration
+	setting string // what raises the limit; "" if the limit is fixed
+}
+
+// Error returns the limit, and the setting that raises it.
+func (e *timeLimitError) Error() string {
+	if e.setting == "" {
+		return fmt.Sprintf("timed out after %s", e.limit)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	return fmt.Sprintf("timed out after %s (%s can raise this limit)", e.limit, e.setting)
+}
+
+// Unwrap returns [context.DeadlineExceeded].
+func (e *timeLimitError) Unwrap() error { return context.DeadlineExceeded }
+
+// listenLimit returns how long svc may take to accept connections. A service that was listening
+// before the change gets longer.
+func listenLimit(ctx context.Context, svc *managedService) *timeLimitError {
+	if svc.initialState.wasRunning() && !svc.initialState.portClosed {
+		return &timeLimitError{limit: svc.initialState.listenTimeout()}
+	}
+	timeout := &timeLimitError{limit: service.StartTimeout(ctx, svc.controller)}
+	if svc.profile.Name == keylime.Agent {
+		timeout.limit = max(timeout.limit, agentStartTimeout)
+	}
+	if svc.isKeylimeUnit() {
+		timeout.setting = "TimeoutStartSec= of " + svc.controller.Name()
+	}
+	return timeout
+}
+
+// awaitListening waits until svc accepts connections.
+func awaitListening(ctx context.Context, svc *managedService) error {
+	timeout := listenLimit(ctx, svc)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout.limit, timeout)
 	defer cancel()
 	defer service.ReportProgress(ctx, svc.controller)()
 	return probe.WaitListening(ctx, svc.address, svc.controller.Alive)

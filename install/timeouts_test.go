@@ -3,11 +3,16 @@
 package install
 
 import (
+	"context"
 	"crypto/x509"
+	"errors"
 	"maps"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/util/safefs"
@@ -56,5 +61,32 @@ func TestUndoneFirstInstallationGetsNoTimeForPublishedPort(t *testing.T) {
 		if got := rollbackTimeouts(t.Context(), new(hostState), svc, verified)[probe.Unresponsive]; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
+	}
+}
+
+// The address is invalid, so every attempt fails without using the network, and the clock can be
+// simulated.
+func TestKeylimeServiceTimeoutNamesItsLimit(t *testing.T) {
+	stopped := serviceObservation{status: service.Status{Activity: service.Stopped}}
+	running := serviceObservation{status: service.Status{Activity: service.Running}}
+	for _, tc := range []struct {
+		profile string
+		before  serviceObservation
+		want    time.Duration
+	}{
+		{keylime.Agent, stopped, 5 * time.Minute},
+		{keylime.Agent, serviceObservation{status: running.status, portClosed: true}, 5 * time.Minute},
+		{keylime.Agent, running, 30 * time.Minute},
+		{keylime.Verifier, stopped, 55 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			svc := &managedService{controller: service.Untouched{}, address: "no port", initialState: tc.before}
+			svc.profile.Name = tc.profile
+			start := time.Now()
+			err := awaitListening(t.Context(), svc)
+			if time.Since(start) != tc.want || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "timed out after "+tc.want.String()) {
+				t.Errorf("%s: want %s, got %v after %s", tc.profile, tc.want, err, time.Since(start))
+			}
+		})
 	}
 }
