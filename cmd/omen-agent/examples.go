@@ -45,8 +45,9 @@ func (*statusCommand) Examples() []clidoc.Example {
 
 func (*doctorCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "Run all checks", Command: "omen-agent doctor"},
+		{Purpose: "Run the usual checks", Command: "omen-agent doctor"},
 		{Purpose: "Check only the login", Command: "omen-agent doctor --check login"},
+		{Purpose: "Test the TPM without a server", Command: "omen-agent doctor --check tpm-operations"},
 	}
 }
 

@@ -31,6 +31,7 @@ func TestExistingCAAndVirtualMachineGuides(t *testing.T) {
 	f.web3.mustRun("ln -s packages/omen-agent_*_amd64.deb .")
 	f.run(t, page{path: "docs/install.md#install-on-debian-or-ubuntu"})
 	f.run(t, page{path: "docs/tpms.md#is-my-tpm-supported"})
+	f.run(t, page{path: "docs/tpms.md#test-the-tpm-without-a-server"})
 
 	// One machine is both the offline CA and the hypervisor.
 	ca := f.startHost(t, "web5").forTest(t)

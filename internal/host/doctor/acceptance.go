@@ -28,11 +28,15 @@ func (env *checkEnv) hasNotJoined() bool {
 	return len(c.OpenBao.Addresses) == 0 && c.OpenBao.CAFile == "" && c.PKI.Anchor == ""
 }
 
-func checkAcceptance(_ context.Context, env *checkEnv) []Result {
+func checkAcceptance(ctx context.Context, env *checkEnv) []Result {
 	if !env.hasNotJoined() {
 		return notApplicable(`the check "login" asks OpenBao itself`)
 	}
-	return predictAcceptance(env.identity.Load(), time.Now())
+	identity, err := env.readIdentity(ctx)
+	if err != nil {
+		return env.errorResult(err)
+	}
+	return predictAcceptance(identity, time.Now())
 }
 
 // predictAcceptance runs the plugin's own check with the built-in roots. A refusal is only a warning,

@@ -62,9 +62,10 @@ type Check struct {
 	Description string `json:"asks"`   // shown by "doctor --list"
 	Hint        string `json:"remedy"` // default for results that have no hint of their own
 
-	dependsOn []string // names of the checks that must succeed first
-	needsRoot bool     // skip the check unless running as root
-	run       func(context.Context, *checkEnv) []Result
+	dependsOn   []string // names of the checks that must succeed first
+	needsRoot   bool     // skip the check unless running as root
+	onlyIfNamed bool     // leave the check out unless Doctor.Only names it
+	run         func(context.Context, *checkEnv) []Result
 }
 
 // checkTimeout limits each check. It allows for a request to a slow OpenBao. It also exceeds the
@@ -87,7 +88,7 @@ func Checks() []Check {
 type Doctor struct {
 	ConfigPath string             // path of agent.toml
 	Root       string             // directory to treat as the file system root; "" means "/"
-	Only       []string           // checks to run, plus their dependencies; nil means all
+	Only       []string           // checks to run, plus their dependencies; nil means the default checks
 	Skip       []string           // checks to leave out
 	Hint       func(error) string // returns the hint for an error; defaults to errhint.Of
 	Log        *slog.Logger       // nil disables logging
@@ -117,8 +118,8 @@ func (d Doctor) Examine(ctx context.Context) ([]Result, error) {
 	return results, nil
 }
 
-// selectChecks returns the checks in d.Only and their dependencies, or all checks if d.Only is
-// empty. It omits the checks in d.Skip.
+// selectChecks returns the checks in d.Only and their dependencies, or the default checks if
+// d.Only is empty. It omits the checks in d.Skip.
 func (d Doctor) selectChecks() ([]Check, error) {
 	all := Checks()
 	for _, name := range slices.Concat(d.Only, d.Skip) {
@@ -134,7 +135,9 @@ func (d Doctor) selectChecks() ([]Check, error) {
 		}
 	}
 	return slices.DeleteFunc(all, func(c Check) bool {
-		return slices.Contains(d.Skip, c.Name) || len(d.Only) > 0 && !slices.Contains(wanted, c.Name)
+		runsByDefault := len(d.Only) == 0 && !c.onlyIfNamed
+		isWanted := runsByDefault || slices.Contains(wanted, c.Name)
+		return !isWanted || slices.Contains(d.Skip, c.Name)
 	}), nil
 }
 

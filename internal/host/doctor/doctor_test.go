@@ -70,6 +70,7 @@ func TestCheckListIsWellFormed(t *testing.T) {
 }
 
 // Even without a valid configuration or a TPM, every check must return a result and none may crash.
+// Only the self-test must not run.
 func TestAllChecksRunWithInvalidConfig(t *testing.T) {
 	h := newHostWithoutTPM(t)
 	for name, text := range map[string]string{"absent": "", "no TOML": "[[[", "empty": "\n", "half": "[openbao]\naddresses = [\"https://127.0.0.1:1\"]\n[[certificate]]\nname = \"x\"\n",
@@ -81,8 +82,8 @@ func TestAllChecksRunWithInvalidConfig(t *testing.T) {
 		results, err := Doctor{ConfigPath: path, Root: h.root}.Examine(t.Context())
 		must.OK(t, err)
 		for _, c := range Checks() {
-			if !slices.ContainsFunc(results, func(r Result) bool { return r.Check == c.Name }) {
-				t.Errorf("%s: %s has no result", name, c.Name)
+			if ran := slices.ContainsFunc(results, func(r Result) bool { return r.Check == c.Name }); ran == (c.Name == operationsCheck) {
+				t.Errorf("%s: %s has a result: %t", name, c.Name, ran)
 			}
 		}
 		if results[1].Check != "configuration" || results[1].Status != Problem || strings.Contains(strings.Join(resultMessages(results), " "), "crashed") {

@@ -7,9 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 
-	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/install/service"
@@ -32,13 +30,13 @@ type checkEnv struct {
 
 	failedChecks []string // the checks so far that have found a problem or a warning
 
-	state         func() *agent.State
-	identity      atomic.Pointer[host.Identity] // set by the check tpm-ek-certificate
-	cachedSurveys lazy[[]install.Survey]
-	cachedTPMInfo lazy[tpmInfo]
-	cachedHealth  lazy[[]bao.Health]
-	cachedLogin   lazy[loginResult]
-	cachedUnits   lazy[agentUnits]
+	state          func() *agent.State
+	cachedIdentity lazy[identityResult]
+	cachedSurveys  lazy[[]install.Survey]
+	cachedTPMInfo  lazy[tpmInfo]
+	cachedHealth   lazy[[]bao.Health]
+	cachedLogin    lazy[loginResult]
+	cachedUnits    lazy[agentUnits]
 }
 
 func (d Doctor) newCheckEnv() *checkEnv {
@@ -48,9 +46,10 @@ func (d Doctor) newCheckEnv() *checkEnv {
 	if d.unitStates == nil {
 		d.unitStates = service.States
 	}
+	d.Log = cmp.Or(d.Log, slog.New(slog.DiscardHandler))
 	env := &checkEnv{Doctor: d}
 	env.config, env.configErrs = config.LoadPartial(d.ConfigPath)
-	env.agent, env.fileErrs = agent.NewReadOnly(env.config, d.Root, cmp.Or(d.Log, slog.New(slog.DiscardHandler)))
+	env.agent, env.fileErrs = agent.NewReadOnly(env.config, d.Root, d.Log)
 	env.search = env.agent.ConflictSearch()
 	env.state = sync.OnceValue(env.agent.State)
 	return env

@@ -68,7 +68,7 @@ func tpmChecks() []Check {
 		},
 		{
 			Name: "tpm-firmware", Area: AreaTPM, dependsOn: needs, run: checkFirmware,
-			Description: "The TPM does not run Infineon firmware that generates weak RSA keys (ROCA, CVE-2017-15361). The check also shows the vendor and firmware version.",
+			Description: "The endorsement key is not an RSA key from Infineon firmware that generates weak keys (ROCA, CVE-2017-15361). The check also shows the vendor and firmware version.",
 			Hint:        "choose an elliptic-curve endorsement key with ek in [tpm]. The vendor's firmware update can destroy every key in the TPM, including disk keys",
 		},
 		{
@@ -122,10 +122,26 @@ func (env *checkEnv) device() string { return env.agent.TPM().Device }
 func checkFirmware(ctx context.Context, env *checkEnv) []Result {
 	properties := env.queryTPM(ctx).properties
 	message := fmt.Sprintf("%s %s, firmware %s", properties.Manufacturer, properties.Vendor, properties.Firmware)
-	if isVulnerableToROCA(properties) {
-		return problemResult("", "", "%s generates RSA keys that can be broken", message)
+	switch {
+	case !isVulnerableToROCA(properties):
+		return okResult("", "%s", strings.Join(strings.Fields(message), " "))
+	case env.usesEllipticCurveEK(ctx):
+		return okResult("", "%s generates RSA keys that can be broken, but omen-agent uses only elliptic-curve keys in this TPM", message)
 	}
-	return okResult("", "%s", strings.Join(strings.Fields(message), " "))
+	return problemResult("", "", "%s generates RSA keys that can be broken", message)
+}
+
+// usesEllipticCurveEK reports whether the host is known to log in with a P-256 or P-384 EK.
+func (env *checkEnv) usesEllipticCurveEK(ctx context.Context) bool {
+	ek := env.agent.TPM().EK
+	if ek == "" || ek == "auto" {
+		identity, err := env.readIdentity(ctx)
+		if err != nil {
+			return false
+		}
+		ek = identity.EK
+	}
+	return ek == "p256" || ek == "p384"
 }
 
 // isVulnerableToROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA

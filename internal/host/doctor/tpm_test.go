@@ -74,7 +74,15 @@ var tpmCheckTests = map[string]func(*testing.T){
 		h.wantOK("tpm-firmware")
 		h.tpm["device"] = quoted(startTPMPropertyProxy(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 61}))
 		h.wantResult("tpm-firmware", Problem, "IFX")
+		h.tpm["ek"] = `"p384"`
+		h.wantResult("tpm-firmware", OK, "uses only elliptic-curve keys")
+		h.tpm["ek"] = `"rsa2048"`
+		h.wantResult("tpm-firmware", Problem, "IFX")
+		delete(h.tpm, "ek")
+		must.OK(t, h.sim.UndefineNV(0x1c00002)) // only the P-384 EK has a certificate now
+		h.wantOK("tpm-firmware")
 		h.tpm["device"] = quoted(startTPMPropertyProxy(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTFirmwareVersion1: 7<<16 | 62}))
+		h.tpm["ek"] = `"rsa2048"`
 		h.wantOK("tpm-firmware")
 	},
 	"tpm-software": func(t *testing.T) {
@@ -162,6 +170,7 @@ func startTPMPropertyProxy(t *testing.T, sim *tpmsim.TPM, properties map[tpm2.TP
 }
 
 var keyCheckTests = map[string]func(*testing.T){
+	operationsCheck: testSelfTestNamesFailedStep,
 	AcceptanceCheck: testMachineThatHasNotJoined,
 	"tpm-ek-certificate": func(t *testing.T) {
 		h := newHostWithTPM(t)

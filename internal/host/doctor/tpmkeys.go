@@ -36,6 +36,11 @@ func keyChecks() []Check {
 			Hint:        `for a virtual machine, add the hypervisor's CA with "omen init --virtual-roots FILE". For a physical TPM, add its vendor's CAs to auth/tpm/config`,
 		},
 		{
+			Name: operationsCheck, Area: AreaTPM, onlyIfNamed: true, run: checkOperations,
+			Description: "The TPM can log in, sign, seal and unseal. The check needs no OpenBao and changes nothing. It can take two minutes, so it runs only if `--check` names it.",
+			Hint:        `omen-agent needs this step to work. See "Test the TPM without a server" in /usr/share/doc/omen/docs/tpms.md`,
+		},
+		{
 			Name: "tpm-attestation-key", Area: AreaTPM, dependsOn: needs, run: checkAttestationKey,
 			Description: "Handle `0x81010020` holds the attestation key (AK) of omen-agent, or is free.",
 			Hint:        "while another program's key has that handle, each login recreates the attestation key, which works but is slower",
@@ -48,7 +53,22 @@ func keyChecks() []Check {
 	}
 }
 
+// readIdentity reads the host's identity on the first call, and returns the cached result
+// afterwards, because the TPM may need two minutes to create its EK.
 func (env *checkEnv) readIdentity(ctx context.Context) (*host.Identity, error) {
+	read := env.cachedIdentity.get(func() (read identityResult) {
+		read.identity, read.err = env.identify(ctx)
+		return read
+	})
+	return read.identity, read.err
+}
+
+type identityResult struct {
+	identity *host.Identity
+	err      error
+}
+
+func (env *checkEnv) identify(ctx context.Context) (*host.Identity, error) {
 	prover, err := host.Open(ctx, env.agent.TPM())
 	if err != nil {
 		return nil, err
@@ -59,7 +79,6 @@ func (env *checkEnv) readIdentity(ctx context.Context) (*host.Identity, error) {
 
 func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
 	identity, err := env.readIdentity(ctx)
-	env.identity.Store(identity)
 	if err != nil {
 		return env.errorResult(err)
 	}
