@@ -103,6 +103,7 @@ func (c *checker) checkIssuer(mount string, hosts []*host) []*x509.Certificate {
 		return nil
 	}
 	c.checkIssuerSettings(signer, hosts)
+	c.checkConstraints(signer, hosts)
 	c.checkChainExpiry(signer, hosts)
 	c.checkCRLs(signer, hosts)
 	return signer.Chain
