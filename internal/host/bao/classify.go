@@ -100,6 +100,7 @@ func (e *Error) classifyTransportError(err error) {
 		err = urlErr.Err // omit the method and URL from the message
 	}
 	e.Status = 0
+	e.wasClosed = dial.IsClosedByPeer(err)
 	e.Message = sanitize(strings.ReplaceAll(err.Error(), "\n", "; ")) // a dial error has one line per IP address
 	switch {
 	case errors.As(err, &verifyErr):

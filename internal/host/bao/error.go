@@ -61,6 +61,7 @@ type Error struct {
 	origin      configOrigin
 	rolePath    string              // API path of the PKI role that could not be read
 	invalidCert *invalidCertificate // set only for KindCertificate
+	wasClosed   bool                // whether the server closed the connection without a response
 }
 
 // Error returns the address, the kind and the server's message. It omits the operation, which the

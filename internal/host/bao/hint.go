@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpproxy"
+
+	"funlab.casa/omen/internal/util/dial"
 )
 
 // A messageHint maps a substring of an OpenBao or crypto/tls error message to a hint. It takes
@@ -158,5 +160,9 @@ func (e *Error) unreachableHint() string {
 	if strings.HasPrefix(e.Message, "the name ") { // matches the message of a dial.LookupError
 		return "correct the address of OpenBao or the name servers in /etc/resolv.conf, or add the name to /etc/hosts"
 	}
-	return "check the address, the route to it, and that OpenBao is listening there"
+	const hint = "check the address, the route to it, and that OpenBao is listening there"
+	if e.wasClosed {
+		return hint + ". " + dial.BalancerHint
+	}
+	return hint
 }

@@ -68,6 +68,8 @@ func (s AddressSource) hint(err error) string {
 		return "OpenBao is reachable but slow. Check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
 	case errors.As(err, new(*dial.LookupError)):
 		return "check " + s.Name + ", and the name servers in /etc/resolv.conf"
+	case isRequest && dial.IsClosedByPeer(err):
+		return "check that OpenBao is running, and that the address in " + s.Name + " is right. " + dial.BalancerHint
 	case isRequest:
 		return "check that OpenBao is running, and that the address in " + s.Name + " is right"
 	}
