@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +17,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/unitgen"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/sitefile"
 )
@@ -88,8 +90,40 @@ func checkPorts(ctx context.Context, env *checkEnv) []Result {
 		if results := unreachableRegistrar(ctx, env, s); results != nil {
 			return results
 		}
-		return problemResult(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
+		i := slices.IndexFunc(env.config.Certificates, func(c config.Certificate) bool { return c.Name == s.Certificate })
+		if i < 0 || hasKnownProcess(&env.config.Certificates[i]) {
+			return problemResult(s.Address, "", "%s is running, but not listening there: %v", s.Service, err)
+		}
+		return problemResult(s.Address, notListeningHint(&env.config.Certificates[i]), "nothing is listening there for the certificate %s: %v", s.Certificate, err)
 	})
+}
+
+// notListeningHint returns the hint for a service that is not listening, and may not be running either.
+func notListeningHint(c *config.Certificate) string {
+	hint := closedPortHint
+	if c.Service.Unit == "" && mayBeSealed(c) {
+		hint += `. A service without a unit can start at boot before its TPM-sealed key exists. To prevent that, set unit in [certificate.service], ` +
+			`or set key = "file" if the service has no system unit`
+	}
+	return hint
+}
+
+// hasKnownProcess reports whether omen-agent can tell that a certificate's service is running. A reload
+// command does not reveal that.
+func hasKnownProcess(c *config.Certificate) bool {
+	switch {
+	case c.Profile != config.General:
+		return true
+	case c.Service.Action == config.ActionNone:
+		return false
+	case c.Service.Unit != "", len(c.Service.Start) > 0:
+		return true
+	}
+	return c.Service.PIDFile != "" && c.Service.Program != ""
+}
+
+func mayBeSealed(c *config.Certificate) bool {
+	return c.Key == "sealed" || c.Key == "auto" && c.TPMKeyUnsupportedReason() != ""
 }
 
 func waitListening(ctx context.Context, address string) error {

@@ -138,6 +138,7 @@ var systemCheckTests = map[string]func(*testing.T){
 		h.setCertificate("web", strings.Replace(h.certs["web"], "probe = \""+address, "probe = \"127.0.0.1:1", 1))
 		h.wantResult("ports", Problem, "not listening there")
 		testPortOfUnregisteredAgent(t)
+		testPortOfServiceWithoutUnit(t)
 	},
 	"disk": func(t *testing.T) {
 		h := newHostWithoutTPM(t)
