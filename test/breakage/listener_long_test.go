@@ -84,7 +84,7 @@ func TestRenamedOpenBaoIsDiagnosed(t *testing.T) {
 
 	e.expect("omen status", 10, "is not valid for "+baoName, "omen init --address")
 	e.expect("omen init", 4, "from the fleet's join document", "omen init --address")
-	e.expect("omen plan", 2, "omen init --address "+address)
+	e.expect("omen plan", 2, "server "+address, "omen init --address")
 	e.mustRun("omen init --address " + address + " && omen apply")
 	// Wait, because "omen status" ignores a login in the same second as the change.
 	e.waitForNextSecond()

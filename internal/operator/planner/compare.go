@@ -14,7 +14,6 @@ import (
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // Options control which changes [Compare] plans.
@@ -107,8 +106,9 @@ func (c *comparison) checkServers() {
 	}
 	for _, address := range c.fleet.Servers {
 		if !slices.Contains(published, address) {
-			c.Add(c.fleet.ServerLine(), `if OpenBao has a new address, publish it with "`+termsafe.Command("omen", "init", "--address", address)+
-				`". Otherwise, correct server in the fleet file, or point BAO_ADDR at that server`,
+			// The hint has no complete command, which with the wrong BAO_ADDR would publish another OpenBao's address.
+			c.Add(c.fleet.ServerLine(), `point BAO_ADDR at that server, or correct server in the fleet file. `+
+				`Only if both addresses lead to the same OpenBao, publish the new address with "omen init --address"`,
 				"server %s does not match the OpenBao at BAO_ADDR, which hosts reach at %s", address, strings.Join(published, ", "))
 		}
 	}

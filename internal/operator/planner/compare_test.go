@@ -456,3 +456,13 @@ func mustParse(t testing.TB, text string) *fleet.Fleet {
 }
 
 func testTPMID(digit string) string { return "sha256-" + strings.Repeat(digit, 64) }
+
+// With the wrong BAO_ADDR, a complete "omen init" command would publish another OpenBao's address.
+func TestWrongServerHintStartsWithHarmlessFix(t *testing.T) {
+	observed := newEmptyObserved()
+	observed.Addresses = []string{"https://staging.test"}
+	_, err := Compare(mustParse(t, twoHostsFile), observed, Options{})
+	if err == nil || !strings.Contains(err.Error(), "staging.test:443: point BAO_ADDR") || strings.Contains(err.Error(), "--address https:") {
+		t.Errorf("got %v", err)
+	}
+}
