@@ -3,6 +3,7 @@
 package openbao
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -207,7 +208,7 @@ func (nodes Nodes) UncheckedNotes() (notes []string) {
 func (nodes Nodes) String() string {
 	names := make([]string, len(nodes))
 	for i, n := range nodes {
-		names[i] = n.Address
+		names[i] = cmp.Or(n.Address, "the OpenBao server") // a single node needs no api_addr
 		if n.Active && len(nodes) > 1 {
 			names[i] += " (active)"
 		}

@@ -98,3 +98,9 @@ func nodesMissingPlugin(server *Client) (addresses, notes []string, err error) {
 	}
 	return addresses, nodes.UncheckedNotes(), server.Err()
 }
+
+func TestNodeWithoutAPIAddressHasAName(t *testing.T) {
+	if got := (Nodes{{}}).String(); got != "the OpenBao server" {
+		t.Errorf("got %q", got)
+	}
+}
