@@ -30,7 +30,7 @@ import (
 
 type applyCommand struct {
 	fleetFlags `embed:""`
-	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent, and renews the certificate of a failed service. Default: all hosts."`
+	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent, renews the certificate of a failed service, clears the host's Keylime violation, and accepts a new login key. Default: all hosts."`
 	Package    []string     `type:"existingfile" sep:"none" placeholder:"FILE" help:"Install this omen-agent package (.deb or .rpm) on hosts that have an older version or none. Repeat it for each architecture."`
 	Wait       durationFlag `placeholder:"DURATION" help:"Afterwards, wait up to this long (such as 10m) for all hosts to report the new configuration, and for Keylime to attest the hosts with an attest setting. Exit with code 10 on timeout, or for a quarantined host."`
 	Without    []string     `placeholder:"HOST" help:"With --wait, do not wait for this host. Can be repeated."`
@@ -50,7 +50,10 @@ With --package, omen upgrades one host first, and stops if a host fails its chec
 the command line gets the package even if it has a newer version.
 
 If an AMD or Intel TPM stores no endorsement key (EK) certificate, omen offers to download it from the
-vendor. It shows the address in a second plan, which --yes also confirms.`
+vendor. It shows the address in a second plan, which --yes also confirms.
+
+If a host belongs to the fleet of another OpenBao, omen names that fleet in a second plan, and asks before
+it moves the host. --yes also confirms the move.`
 }
 
 // Run changes OpenBao and the hosts to match the fleet file, and then reports any remaining drift.
@@ -99,10 +102,13 @@ func (c *applyCommand) Run(s *session) error {
 	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	err = plan.Execute()
+	if errors.As(err, new(*rollout.MoveNeededError)) && !openbao.IsUnreachable(err) {
+		err = c.offerMoves(s, bao, r, output)
+	}
 	if errors.As(err, new(*rollout.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
-	for _, d := range diff.SSHHosts() { // some may still be waiting for a download
+	for _, d := range diff.SSHHosts() { // some may still be waiting for a second plan
 		r.Runner.Disconnect(s.ctx, r.Fleet.Find(d.Host))
 	}
 	if errors.As(err, new(openbao.LockContentionError)) {
@@ -132,6 +138,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()
 	r.OnlyHosts = c.Hosts
+	r.Moves = map[string]string{}
 	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait, OnSiteFile: s.printHostNote}
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {

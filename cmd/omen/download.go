@@ -39,19 +39,7 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r rollout
 	if s.confirm(c.Yes, "Download?") != nil {
 		return rollout.CollectErrors(output.Hosts) // each host's error explains that the download was not confirmed
 	}
-	// Drop the old results of the hosts that the second plan retries.
-	for _, d := range diff.Hosts {
-		output.Hosts = slices.DeleteFunc(output.Hosts, func(result *rollout.Result) bool { return result.Host == d.Host })
-	}
-	err = plan.Execute()
-	switch {
-	// Do not wrap a LockContentionError, because the caller would then report that nothing was changed.
-	case errors.As(err, new(openbao.LockContentionError)):
-		return errors.New("no EK certificate was downloaded: " + err.Error())
-	case err != nil && !errors.As(err, new(*rollout.Error)):
-		return err
-	}
-	return rollout.CollectErrors(output.Hosts)
+	return executeSecondPlan(plan, diff, output, "no EK certificate was downloaded")
 }
 
 func printDownloads(w io.Writer, diff *planner.Diff, downloads map[string]string) {

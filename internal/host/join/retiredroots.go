@@ -6,11 +6,13 @@ import (
 	"bytes"
 	"crypto/x509"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/x509util"
 )
@@ -22,6 +24,7 @@ import (
 
 // rootHistory lists the roots that a joined host trusts now, and the roots that it joined with.
 type rootHistory struct {
+	document      *joindoc.Document   // the saved join document; nil if the host has not joined
 	currentRoots  []*x509.Certificate // roots in the current CA files
 	originalRoots []*x509.Certificate // roots in the saved join document
 	listenerCAs   []*x509.Certificate // CAs of OpenBao's listener in the saved join document
@@ -41,19 +44,12 @@ func (h *hostState) readRootHistory() (rootHistory, error) {
 	if err != nil {
 		return rootHistory{}, err
 	}
-	history := rootHistory{originalRoots: rootsOf(document), listenerCAs: document.ServerCAs()}
+	history := rootHistory{document: document, originalRoots: document.Roots(), listenerCAs: document.ServerCAs()}
 	for _, name := range []string{pkiRootName, clientsRootName} {
 		roots, _ := pemutil.ParseCertificates([]byte(files[name])) // cannot fail: caFilesFor has replaced any damaged file
 		history.currentRoots = append(history.currentRoots, roots...)
 	}
 	return history, nil
-}
-
-func rootsOf(d *joindoc.Document) (roots []*x509.Certificate) {
-	for _, mount := range d.PKIMounts() {
-		roots = append(roots, mount.Roots()...)
-	}
-	return roots
 }
 
 // requestsNewTrustRoot reports whether j.TrustRoots names a root CA that is not in the host's
@@ -72,7 +68,7 @@ func (j *Join) requestsNewTrustRoot(h *hostState) bool {
 // checkRoots rejects a plan that would trust a retired root CA, unless j.TrustRoots names that
 // root. It also rejects a fingerprint in j.TrustRoots that matches no root in the document.
 func (j *Join) checkRoots(h *hostState, p *plan) error {
-	offeredRoots := rootsOf(p.document)
+	offeredRoots := p.document.Roots()
 	for _, fingerprint := range j.TrustRoots {
 		if !slices.ContainsFunc(slices.Concat(offeredRoots, p.document.ServerCAs()), func(root *x509.Certificate) bool { return report.Digest(root.Raw) == fingerprint }) {
 			return errhint.Errorf(`compare it with the fingerprints that "omen ca" shows on the operator's machine`, "--trust-root: the join document has no root with the SHA-256 %s", fingerprint)
@@ -89,15 +85,34 @@ func (j *Join) checkRoots(h *hostState, p *plan) error {
 	if err != nil {
 		return err
 	}
-	for _, root := range x509util.Subtract(offeredRoots, history.currentRoots) {
-		fingerprint := report.Digest(root.Raw)
-		wasRetired := slices.Contains(retiredFingerprints, fingerprint) || slices.ContainsFunc(history.originalRoots, root.Equal)
-		if wasRetired && !slices.Contains(j.TrustRoots, fingerprint) {
-			return errhint.Errorf("if OpenBao was restored from a snapshot and the key of that root is safe, add this to the join command: --trust-root "+fingerprint,
-				"the join document has the root %q, which this host has retired", root.Subject.CommonName)
+	retired := lists.Filter(x509util.Subtract(offeredRoots, history.currentRoots), func(root *x509.Certificate) bool {
+		return slices.Contains(retiredFingerprints, report.Digest(root.Raw)) || slices.ContainsFunc(history.originalRoots, root.Equal)
+	})
+	for _, root := range retired {
+		if !slices.Contains(j.TrustRoots, report.Digest(root.Raw)) {
+			return errhint.Errorf(h.retiredRootHint(history, p.document, retired), "the join document has the root %q, which this host has retired", root.Subject.CommonName)
 		}
 	}
 	return j.checkListenerCAs(h, p, history.listenerCAs)
+}
+
+// retiredRootHint returns the hint for a join document with retired roots. If the host has moved to another
+// fleet, it has also withdrawn the listener's CAs, so the hint lists them too.
+func (h *hostState) retiredRootHint(history rootHistory, next *joindoc.Document, retired []*x509.Certificate) string {
+	const action = `add this to the join command or to "omen apply": --trust-root `
+	fingerprints := x509util.Fingerprints(retired)
+	if !history.isOtherFleet(next) {
+		return "if OpenBao was restored from a snapshot, or another fleet has taken this host, check that the key of each retired root is safe. Then " +
+			action + strings.Join(fingerprints, " --trust-root ")
+	}
+	withdrawn, _ := trust.ListenerHistory(h.dir.joinDirPath()) //nolint:errcheck // checkListenerCAs reports the error once the roots are named
+	for _, fingerprint := range x509util.Fingerprints(x509util.Subtract(next.ServerCAs(), history.listenerCAs)) {
+		if slices.Contains(withdrawn, fingerprint) {
+			fingerprints = lists.Union(fingerprints, fingerprint)
+		}
+	}
+	return "this host now belongs to " + history.document.DescribeFleet() + ". If that fleet has taken the host by mistake, or OpenBao was restored from a snapshot, " +
+		"check that the key of each retired CA is safe. Then " + action + strings.Join(fingerprints, " --trust-root ")
 }
 
 // checkListenerCAs rejects a plan that brings back a withdrawn listener CA, or that removes a listener
@@ -146,5 +161,5 @@ func (h *hostState) retireRoots(p *plan) error {
 	if err := trust.RetireDocument(h.dir.joinDirPath(), h.document, x509util.Subtract(history.listenerCAs, p.document.ServerCAs())); err != nil {
 		return err
 	}
-	return trust.RetireRoots(h.dir.joinDirPath(), x509util.Subtract(slices.Concat(history.currentRoots, history.originalRoots), rootsOf(p.document)))
+	return trust.RetireRoots(h.dir.joinDirPath(), x509util.Subtract(slices.Concat(history.currentRoots, history.originalRoots), p.document.Roots()))
 }

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 const maxParallelHosts = 8
@@ -37,8 +38,8 @@ type applier struct {
 	unchangedHosts            []string                // hosts of earlier waves that omen could not update
 	failedServer              string                  // a host of Keylime's verifier or registrar on which this rollout has failed
 
-	newLoginKeys     sync.Map     // host name for each login key that this rollout has read
-	pendingDownloads atomic.Int32 // number of hosts that have failed with a DownloadNeededError
+	newLoginKeys    sync.Map     // host name for each login key that this rollout has read
+	idleConnections atomic.Int32 // number of hosts that wait for a second plan
 }
 
 func (a *applier) run(bao *openbao.Client, diff *planner.Diff) error {
@@ -104,13 +105,14 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*planner.HostDi
 // maxIdleConnections limits the ssh processes that wait for a second plan.
 const maxIdleConnections = 64
 
-// disconnect closes the connection to a host that is done. A host that needs its EK certificate
-// continues in a second plan, so the caller of [Apply] disconnects it.
+// disconnect closes the connection to a host that is done. A host that needs its EK certificate or the
+// confirmation of a move continues in a second plan, so the caller of [Apply] disconnects it.
 func (a *applier) disconnect(ctx context.Context, d *planner.HostDiff, r *Result) {
 	if d.SSH == "" {
 		return
 	}
-	if errors.As(r.Err, new(*DownloadNeededError)) && a.pendingDownloads.Add(1) <= maxIdleConnections {
+	continues := errors.As(r.Err, new(*DownloadNeededError)) || needsMove(r.Err)
+	if continues && a.idleConnections.Add(1) <= maxIdleConnections {
 		return
 	}
 	a.Runner.Disconnect(ctx, a.Fleet.Find(d.Host))
@@ -147,6 +149,7 @@ func (a *applier) applyHost(bao *openbao.Client, d *planner.HostDiff, r *Result)
 		return nil
 	}
 	if err := a.checkKeylimeServers(h, d); err != nil {
+		r.waitsFor = lists.Filter(a.unchangedHosts, a.isKeylimeServer)
 		a.tryLoginKey(bao, d, r)
 		return err
 	}

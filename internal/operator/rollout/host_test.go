@@ -168,11 +168,12 @@ func TestHostIsDisconnectedOnceItIsDone(t *testing.T) {
 		"success":        {want: true},
 		"failure":        {err: errors.New("failed"), want: true},
 		"download":       {err: new(DownloadNeededError)},
+		"move":           {err: new(MoveNeededError)},
 		"many downloads": {err: new(DownloadNeededError), waiting: maxIdleConnections, want: true},
 	} {
 		r := newTestRun(t)
 		r.failures["identify"] = tc.err
-		r.applier.pendingDownloads.Store(tc.waiting)
+		r.applier.idleConnections.Store(tc.waiting)
 		if err := r.applier.runPhases(r.Client, r.all); r.disconnected != tc.want {
 			t.Errorf("%s: disconnected: %t, error: %v", name, r.disconnected, err)
 		}

@@ -54,6 +54,12 @@ func (a *applier) tryLoginKey(bao *openbao.Client, d *planner.HostDiff, r *Resul
 		if step.Action != planner.RecordLoginKey {
 			continue
 		}
+		// If the document cannot be read, the key is still more important than this check.
+		text, _ := a.Runner.JoinedDocument(bao.Context(), a.Fleet.Find(d.Host)) //nolint:errcheck // see above
+		if from := a.otherFleet(text); from != "" {
+			r.Notes = append(r.Notes, "cannot record the login key: the host belongs to "+from)
+			continue
+		}
 		if err := a.runStep(bao, d, step, r); err != nil {
 			r.Notes = append(r.Notes, "cannot record the login key: "+err.Error())
 		}

@@ -3,7 +3,6 @@
 package rollout
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -19,13 +18,9 @@ import (
 
 var errOtherNamespace = errors.New("refusing to move the host")
 
-// checkNamespace refuses a machine that has joined another namespace, unless the operator has named the
-// host and given --force. For such a move, it adds the flag that omen-agent requires to d.JoinFlags.
-func (a *applier) checkNamespace(ctx context.Context, h *fleet.Host, d *planner.HostDiff, r *Result) error {
-	text, err := a.Runner.JoinedDocument(ctx, h)
-	if err != nil || len(text) == 0 {
-		return err
-	}
+// checkNamespace refuses a machine whose join document, text, is for another namespace, unless the operator
+// has named the host and given --force. For such a move, it adds the flag that omen-agent requires to d.JoinFlags.
+func (a *applier) checkNamespace(h *fleet.Host, d *planner.HostDiff, r *Result, text []byte) error {
 	var joined joindoc.Document
 	isDamaged := json.Unmarshal(text, &joined) != nil
 	from := joindoc.DescribeNamespace(joined.Namespace)

@@ -22,7 +22,7 @@ import (
 func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDiff, r *Result) (err error) {
 	runsJoin := d.RunsJoin() || d.Steps.Has(planner.Renew)
 	if runsJoin || d.Upgrade != nil {
-		if err := a.checkNamespace(bao.Context(), h, d, r); err != nil {
+		if err := a.checkFleet(bao.Context(), h, d, r); err != nil {
 			return err
 		}
 	}

@@ -160,16 +160,22 @@ func DedupAddresses(addresses []string) []string {
 	var distinct []string
 	seen := map[string]bool{}
 	for _, address := range addresses {
-		key, err := attest.Audience(address, "", "auth/any")
-		if err != nil {
-			key = address // keep an invalid address; validation rejects it later
-		}
+		key := addressKey(address)
 		if !seen[key] {
 			seen[key] = true
 			distinct = append(distinct, address)
 		}
 	}
 	return distinct
+}
+
+// addressKey returns a string that is equal for all spellings of an address.
+func addressKey(address string) string {
+	key, err := attest.Audience(address, "", "auth/any")
+	if err != nil {
+		return address // keep an invalid address; validation rejects it later
+	}
+	return key
 }
 
 func (d *Document) check() error {
