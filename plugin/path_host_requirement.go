@@ -78,8 +78,9 @@ requirement, read the path keylime.
 
 A requirement for a name that has no host yet applies to the host that is enrolled under it.
 
-If the fleet file lists the host without require_attestation, "omen apply --prune" deletes a
-requirement that you have written here. If Omen does not manage the host's Keylime agent, a plain
-"omen apply" deletes it too, and "omen import" leaves it out of the file. The plan shows the deletion.
+If the fleet file lists the host without require_attestation, "omen apply" can delete a
+requirement that you have written here. If Omen manages the host's Keylime agent, that normally needs
+the option --prune. Otherwise a plain "omen apply" deletes the requirement, and "omen import" leaves
+it out of the file. The plan always shows the deletion.
 `
 )
