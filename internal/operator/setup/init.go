@@ -149,8 +149,7 @@ func (i *initializer) findAddresses() {
 		}
 	}
 	if len(addresses) == 0 {
-		i.Bao.Failf(hint+", or set api_addr in the server's configuration",
-			"OpenBao's own address is %s, which other hosts cannot reach", i.server.Nodes[0].APIAddress)
+		i.Bao.Failf(hint+", or set api_addr in the server's configuration", "%s", describeUnroutable(i.server.Nodes[0]))
 	}
 	i.desired.Addresses = joindoc.DedupAddresses(addresses)
 	i.checkWildcards()
@@ -162,11 +161,22 @@ func (i *initializer) findAddresses() {
 	}
 }
 
-// hasRoutableAddress reports whether other machines can use a node's address, which rules out loopback and
-// unspecified addresses.
+// hasRoutableAddress reports whether other machines can use a node's address, which rules out missing,
+// loopback and unspecified addresses.
 func hasRoutableAddress(n *openbao.Node) bool {
+	if n.APIAddress == "" {
+		return false
+	}
 	u, err := url.Parse(strings.ToLower(n.APIAddress))
 	return err != nil || !fleet.IsLoopback(u.Hostname()) && u.Hostname() != "0.0.0.0" && u.Hostname() != "::"
+}
+
+// describeUnroutable explains why hosts cannot use a node's address.
+func describeUnroutable(n *openbao.Node) string {
+	if n.APIAddress == "" {
+		return "OpenBao has no api_addr, so its address for hosts is unknown"
+	}
+	return "OpenBao's own address is " + n.APIAddress + ", which other hosts cannot reach"
 }
 
 // planConfig adds the step that configures the trusted TPM vendors and the audiences of the auth
