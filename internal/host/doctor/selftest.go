@@ -36,7 +36,7 @@ type selfTest struct {
 	sealed   tpm.Blob
 }
 
-// checkOperations returns a single result, which users are asked to publish. It must therefore not
+// checkOperations returns a single result, which users publish in hardware reports. It must therefore not
 // identify the machine. The check depends on no other check, whose result would be shown too.
 func checkOperations(ctx context.Context, env *checkEnv) []Result {
 	env.Log.Info("testing the TPM, which changes nothing")
@@ -151,7 +151,7 @@ func (t *selfTest) logIn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The checks tpm-ek-certificate and tpm-accepted judge the EK's certificate.
+	// The checks tpm-ek-certificate and tpm-accepted verify the EK's certificate.
 	ek, err := verify.CheckEKPublic(t.identity.EKPublic)
 	if err != nil {
 		return errhint.Errorf("OpenBao does not accept this endorsement key. Select another type with ek in [tpm]", "%w", err)

@@ -89,7 +89,8 @@ func checkEKCertificate(ctx context.Context, env *checkEnv) []Result {
 	if reason := ekCertificateProblem(identity.EKCertificate, time.Now()); reason != "" {
 		return problemResult(string(identity.TPMID), "", "the certificate of the %s key %s", identity.EK, reason)
 	}
-	// Only OpenBao knows the TPM's class, so the checks tpm-accepted and login judge an expiry.
+	// Only OpenBao knows the TPM's class, so the checks tpm-accepted and login decide
+	// whether an expiry matters.
 	if expiry := ekexpiry.Check(identity.EKCertificate, identity.Intermediates, time.Now()); expiry != nil {
 		return okResult(string(identity.TPMID), "%s key, certified; %v, which OpenBao accepts only for the class hardware", identity.EK, expiry)
 	}
