@@ -88,6 +88,28 @@ func TestKeptBootAndPCRPoliciesAreNamed(t *testing.T) {
 	f.omen("apply -y").expect(0, "apply "+kept)
 }
 
+func TestKeptRuntimePolicyIsNamedBeforeItReturns(t *testing.T) {
+	f := newKeylimeFleet(t)
+	const kept = `the kept runtime policy "omen-kept-1"`
+	reportUpdateByHand := func(state keylimestate.State) {
+		f.reportNode(state, keylimestate.Findings{Drifted: true})
+		record := f.nodeRecord()
+		record.Binding.ManualPolicies = keylimestate.Policies{Runtime: "omen-kept-1"}
+		if state == keylimestate.GivenUp {
+			record.Status.Cause = keylimestate.CauseNoPolicy
+		}
+		f.send(keylimestate.Report{Hosts: []keylimestate.Update{{Host: "node", Binding: record.Binding, Status: record.Status}}}, keylimestate.CurrentFormat)
+	}
+	reportUpdateByHand(keylimestate.Attested)
+	runOmenLine(t, "status").expect(10, "restores "+kept)
+	f.omen("apply -y").expect(0, `in the verifier \(policy "omen-kept-1"\)`, "put back "+kept)
+
+	reportUpdateByHand(keylimestate.GivenUp)
+	runOmenLine(t, "status").expect(10, "check which policy the plan names")
+	// Naming the host replaces the kept policy with the policy in the fleet file.
+	f.omen("apply -y --no-ssh node").expect(0, `again \(policy "base"\)`)
+}
+
 func TestApplyCorrectsDriftButKeepsViolation(t *testing.T) {
 	f := newKeylimeFleet(t)
 	f.reportNode(keylimestate.Attested, keylimestate.Findings{Checks: keylimestate.ChecksIdentity, Drifted: true})

@@ -189,16 +189,24 @@ func (p *poll) copyPolicies(ctx context.Context, h *hostState, replaceRuntime bo
 	}
 	manual.Runtime, err = p.keylime.copyRuntimePolicy(ctx, h.status.UUID)
 	switch {
-	case probe.NotFound(err) && h.Settings.Policy != "":
-		return manual, nil
-	case probe.NotFound(err) && h.binding != nil && h.binding.ManualPolicies.Runtime != "":
-		return manual, nil // the caller restores the policy that was kept earlier
+	case probe.NotFound(err) && h.mayReplaceNamedPolicy():
+		return manual, nil // the caller supplies the kept policy, or the policy from fleet.toml
 	case probe.NotFound(err):
 		return manual, blockedErrorf(keylimestate.CauseNoPolicy, "it uses a named runtime policy, and the verifier does not reveal which")
 	case err != nil:
 		return manual, blockedErrorf(keylimestate.CauseManualPolicies, "cannot copy its runtime policy: %w", err)
 	}
 	return manual, nil
+}
+
+// mayReplaceNamedPolicy reports whether the controller may replace a named runtime policy that was assigned by
+// hand. A kept policy may be older than the named policy, so the kept policy returns only if an operator has
+// written the host's settings, and never in a recovery.
+func (h *hostState) mayReplaceNamedPolicy() bool {
+	if h.binding != nil && h.binding.ManualPolicies.Runtime != "" {
+		return h.needsAdd()
+	}
+	return h.Settings.Policy != ""
 }
 
 // copyRuntimePolicy copies the runtime policy that is stored under an agent's UUID, and returns the

@@ -3,6 +3,7 @@
 package keylimecontroller
 
 import (
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -49,6 +50,30 @@ func TestManualPolicyIsReplacedOnlyOnRequest(t *testing.T) {
 			got := keylimestate.Policies{Runtime: a.RuntimePolicy, Boot: a.BootPolicy, TPM: a.TPMPolicy}
 			if got != want {
 				t.Errorf("got %+v, want %+v", got, want)
+			}
+		})
+	}
+}
+
+// The site has run "keylime_tenant -c update --runtime-policy-name v2" after Omen kept an earlier policy.
+func TestKeptPolicyReplacesNamedPolicyOnlyOnRequest(t *testing.T) {
+	for steps, want := range map[string]string{
+		"kept-policy given-up":        "v2",
+		"kept-policy policy given-up": "v2",
+		"kept-policy new-settings":    "kept",
+		"policy given-up":             "base",
+	} {
+		t.Run(steps, func(t *testing.T) {
+			f := runScenario(t, "poll")
+			f.RuntimePolicies["kept"] = runtimePolicy
+			f.RuntimePolicies["v2"] = runtimePolicy
+			f.agent().RuntimePolicy = "v2"
+			for _, step := range strings.Fields("no-marker uses-ima " + steps) {
+				fleetSteps[step](f)
+			}
+			f.poll()
+			if got := f.agent().RuntimePolicy; got != want {
+				t.Errorf("the verifier enforces %q, want %q; the outcome is %q", got, want, f.outcome())
 			}
 		})
 	}

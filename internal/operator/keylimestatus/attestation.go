@@ -368,6 +368,10 @@ func (e attestationExplainer) setHintForCause(a *Attestation) {
 			a.setHint("Correct the policy name in the fleet file. If it is right, create the policy on the tenant's host, from a trusted image and the packages installed since: "+
 				termsafe.Command("omen", "runtime-policy", "create", e.Settings.Policy, "SOURCE")+"\nOmen then adds the Keylime agent by itself.", runline.ShowHost(e.host))
 		}
+		if e.Status.Drifted && KeptRuntimePolicy(e.Record, keylimestate.Settings{}) != "" {
+			a.setHint("The Keylime agent was updated by hand. Set attest to the name of the runtime policy that the host should have, "+
+				"and check which policy the plan names.", runline.Apply(e.host))
+		}
 	case keylimestate.CauseAddressMismatch:
 		a.setHint("Correct the host's address in the fleet file, or contact_ip in its /etc/keylime/agent.conf.", runline.Command{})
 	case keylimestate.CauseUnreachable:

@@ -108,3 +108,19 @@ func TestUnreadableLogHintSuggestsResetOnlyForManagedPushAgent(t *testing.T) {
 		}
 	}
 }
+
+func TestKeptRuntimePolicyAppliesUnlessSettingsReplaceIt(t *testing.T) {
+	kept := keylimestate.Policies{Runtime: "omen-kept-1"}
+	records := []keylimestate.Record{{Binding: &keylimestate.Binding{ManualPolicies: kept}}, {InheritedPolicies: kept}}
+	for settings, want := range map[keylimestate.Settings]string{
+		{ReplacePolicy: true}:                 kept.Runtime,
+		{Policy: "base"}:                      kept.Runtime,
+		{Policy: "base", ReplacePolicy: true}: "",
+	} {
+		for _, record := range records {
+			if got := KeptRuntimePolicy(record, settings); got != want {
+				t.Errorf("%+v with %+v: got %q, want %q", record, settings, got, want)
+			}
+		}
+	}
+}

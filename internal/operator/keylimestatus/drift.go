@@ -3,7 +3,9 @@
 package keylimestatus
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -14,14 +16,14 @@ import (
 func (e attestationExplainer) explainAttested(a *Attestation) {
 	switch {
 	case e.NeedsAdd():
-		a.Detail = "the verifier does not use the host's current settings yet" + PolicySuffix(e.Settings.Policy)
+		a.Detail = "the verifier does not use the host's current settings yet" + PolicySuffix(cmp.Or(KeptRuntimePolicy(e.Record, *e.Settings), e.Settings.Policy))
 		a.setHint("Omen adds the Keylime agent to the verifier again at its next poll, if the host is active.", runline.Command{})
 	case e.Status.Drifted:
 		a.Detail = "the Keylime agent was updated by hand, or a database was restored, so the host is now " + a.String()
 		a.Severe = true
 		a.setHint("Apply the fleet file again.", runline.Apply())
-		if a.Kept != "" {
-			a.Hint += " That also restores " + a.Kept + ". " + DropKeptHint
+		if kept := e.describeRestoredPolicies(a); kept != "" {
+			a.Hint += " That also restores " + kept + ". " + DropKeptHint
 		}
 	case e.Status.IMA == keylimestate.IMANoPrograms:
 		a.Detail = "the host has a runtime policy, but its IMA log lists no programs, so any program passes"
@@ -40,6 +42,18 @@ func (e attestationExplainer) explainAttested(a *Attestation) {
 			a.Hint += ` If the verifier lacks the agent's first attestation, name the host in "omen apply", which adds the agent again.`
 		}
 	}
+}
+
+// describeRestoredPolicies names all kept policies that return when "omen apply" corrects a drift.
+func (e attestationExplainer) describeRestoredPolicies(a *Attestation) string {
+	var parts []string
+	if runtime := KeptRuntimePolicy(e.Record, keylimestate.Settings{}); runtime != "" {
+		parts = append(parts, fmt.Sprintf("the kept runtime policy %q", runtime))
+	}
+	if a.Kept != "" {
+		parts = append(parts, a.Kept)
+	}
+	return strings.Join(parts, " and ")
 }
 
 // explainLostRegistration describes an agent that the verifier has and the registrar lacks.

@@ -3,6 +3,7 @@
 package keylimestatus
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -33,4 +34,17 @@ func KeptPolicies(r keylimestate.Record) string {
 		parts = append(parts, "the kept values of PCR "+strings.Join(slices.Sorted(maps.Keys(pcrs)), ", "))
 	}
 	return strings.Join(parts, " and ")
+}
+
+// KeptRuntimePolicy returns the name of the kept runtime policy that Omen assigns when it adds the Keylime
+// agent with the given settings. It returns "" if there is no such policy, or if the settings replace it.
+func KeptRuntimePolicy(r keylimestate.Record, settings keylimestate.Settings) string {
+	if settings.Policy != "" && settings.ReplacePolicy {
+		return ""
+	}
+	kept := r.InheritedPolicies
+	if r.Binding != nil {
+		kept = cmp.Or(r.Binding.ManualPolicies, kept)
+	}
+	return kept.Runtime
 }

@@ -118,7 +118,7 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 		if RequiresAttestation(p.host) {
 			step.IfNotDone = "Omen has not added " + p.host.Name + " to Keylime. With require_attestation in effect, it is restricted after " + fleet.FormatLifetime(p.host.AttestationLimit)
 		}
-		step.announce(aboutRecords, "attest with Keylime%s", keylimestatus.PolicySuffix(p.host.Policy))
+		step.announce(aboutRecords, "attest with Keylime%s", policySuffix(stored, desired))
 		if slices.ContainsFunc(p.candidateAgents(p.host, stored), func(a keylimestate.Agent) bool { return a.Added }) {
 			step.announce(aboutRecords, "keep the policies that the Keylime agent was added with")
 		}
@@ -127,24 +127,27 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 		// unneeded reset would excuse any violation in the meantime.
 		desired.Reset = hasFailed || status.State == keylimestate.Pending || isResetRequested
 		desired.ReplacePolicy = true
-		step.announce(aboutRecords, "attest with Keylime%s from now on", keylimestatus.PolicySuffix(p.host.Policy))
+		step.announce(aboutRecords, "attest with Keylime%s from now on", policySuffix(stored, desired))
 		if !p.policyNeedsHost(v, stored, desired) {
 			step.Phase = Withdraw
-			step.Effects = []string{"the Keylime settings" + keylimestatus.PolicySuffix(p.host.Policy) + ", which the tenant has to pass to the verifier"}
+			step.Effects = []string{"the Keylime settings" + policySuffix(stored, desired) + ", which the tenant has to pass to the verifier"}
 		}
 	case isResetRequested:
 		desired.Reset = true
 		desired.ReplacePolicy = true
-		step.announce(aboutRecords, "add the Keylime agent to the verifier again%s", keylimestatus.PolicySuffix(p.host.Policy))
+		step.announce(aboutRecords, "add the Keylime agent to the verifier again%s", policySuffix(stored, desired))
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
 		desired.Reset = previous.Reset
 		step.announce(aboutRecords, "change the Keylime agent's address to %s", cmp.Or(desired.Address, "none (push mode)"))
 	case hasRepairableDrift(stored):
 		desired.ReplacePolicy = stored.Binding.ManualPolicies.Runtime == ""
-		step.announce(aboutRecords, "restore the Keylime agent's settings in the verifier%s", keylimestatus.PolicySuffix(p.host.Policy))
+		step.announce(aboutRecords, "restore the Keylime agent's settings in the verifier%s", policySuffix(stored, desired))
 	default:
 		return step
+	}
+	if kept := keylimestatus.KeptRuntimePolicy(stored, desired); kept != "" && status.Drifted {
+		step.announce(aboutRecords, "put back the kept runtime policy %q, in place of any named policy that was assigned by hand", kept)
 	}
 	if kept := keylimestatus.KeptPolicies(stored); kept != "" {
 		step.announce(aboutRecords, "apply %s", kept)
@@ -160,6 +163,11 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 		"policy": desired.Policy, "address": desired.Address, "reset": desired.Reset, "replace_policy": desired.ReplacePolicy,
 	})}
 	return step
+}
+
+// policySuffix names the runtime policy that the Keylime agent gets with the desired settings.
+func policySuffix(stored keylimestate.Record, desired keylimestate.Settings) string {
+	return keylimestatus.PolicySuffix(cmp.Or(keylimestatus.KeptRuntimePolicy(stored, desired), desired.Policy))
 }
 
 // policyNeedsHost reports whether a new runtime policy has to wait until the host is updated.
