@@ -50,6 +50,10 @@ func buildDropIns(hs *hostState) (dropIns []keylime.DropIn, findings []keylime.F
 		if svc := serviceByProfile(hs.services, dropIn.Profile.Service); svc != nil {
 			environment = svc.controller.Environment()
 		}
+		// Examine must know every key that the drop-in will replace. It reports unreadable files itself.
+		if planned, _, err := hs.config.Attestation.Settings(hs.config.Root, dropIn.Profile, environment, hs.localProfiles()); err == nil {
+			dropIn.Settings = slices.Concat(dropIn.Settings, planned)
+		}
 		findings = append(findings, dropIn.Examine(hs.config.Root, environment)...)
 	}
 	return dropIns, findings, nil

@@ -75,6 +75,9 @@ func (a Attestation) Settings(root string, p Profile, environment, localProfiles
 			settings = append(settings, Setting{r.key, r.value})
 			continue
 		}
+		if p.hasUnknownValue(r.key, environment) {
+			continue // value comes from a file, which the variable overrides
+		}
 		if value == "" || value == r.value || r.check == nil {
 			continue
 		}
@@ -145,7 +148,9 @@ func (a Attestation) boundServerRules(root string, localProfiles []string) (rule
 		if err != nil {
 			return nil, err
 		}
-		if bound := settings.Get("ip", ""); bound != "" && !IsLoopback(bound) && !parseIP(bound).IsUnspecified() {
+		// A server with a comment in this value still runs if a variable overrides the value.
+		bound := strings.Trim(withoutComment(settings["ip"]), `"'`)
+		if bound != "" && !IsLoopback(bound) && !parseIP(bound).IsUnspecified() {
 			rules = append(rules, connectRule(server.Component, bound, true))
 		}
 	}

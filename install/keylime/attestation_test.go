@@ -43,6 +43,9 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 		"registrar on IPv6":          {attestation: v6, profile: Registrar, want: "[{ip ::}]"},
 		"registrar on one address":   {attestation: v4, profile: Registrar, mainFile: "ip = 192.0.2.1", want: "[]"},
 		"registrar on the loopback":  {attestation: v4, profile: Registrar, mainFile: "ip = localhost", want: "[]", wantFinding: true, wantBlocking: true},
+		"address in a variable":      {attestation: v4, profile: Verifier, mainFile: "ip = 127.0.0.1", environment: []string{"KEYLIME_VERIFIER_IP=0.0.0.0"}, want: "[{mode push}]"},
+		"withheld address":           {attestation: v4, profile: Verifier, mainFile: "ip = 127.0.0.1", environment: []string{"KEYLIME_VERIFIER_IP="}, want: "[{mode push}]"},
+		"loopback in a variable":     {attestation: v4, profile: Registrar, environment: []string{"KEYLIME_REGISTRAR_IP=", "KEYLIME_REGISTRAR_IP=127.0.0.1"}, want: "[]", wantFinding: true, wantBlocking: true},
 		"tenant with its verifier":   {attestation: v4, profile: Tenant, local: []string{Verifier}, want: "[{registrar_ip 192.0.2.1}]"},
 		"tenant with IPv6 servers":   {attestation: v6, profile: Tenant, local: []string{Verifier, Registrar}, want: "[{verifier_ip 2001:db8::2} {registrar_ip 2001:db8::1}]"},
 	} {
@@ -62,7 +65,7 @@ func TestAttestationReplacesOnlyStockValues(t *testing.T) {
 
 func TestTenantGetsAddressOfBoundLocalServer(t *testing.T) {
 	root, _ := newConfigDir(t)
-	writeConfig(t, root, "verifier.conf.d/verifier-ip.conf", "[verifier]\nip = 192.0.2.2\n")
+	writeConfig(t, root, "verifier.conf.d/verifier-ip.conf", "[verifier]\nip = 192.0.2.2  # see the unit\n")
 	writeConfig(t, root, "registrar.conf.d/registrar-ip.conf", "[registrar]\nip = 0.0.0.0\n")
 	tenant, _ := Find(Tenant)
 	attestation := Attestation{Registrar: "bao.example.test", Verifier: "bao.example.test"}

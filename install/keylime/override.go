@@ -77,7 +77,28 @@ func (d DropIn) Examine(root string, environment []string) []Finding {
 	if d.Profile.TOML && exists(obsolete) {
 		findings = append(findings, newFinding(false, "move its settings to agent.conf", obsolete, "", ErrIgnored))
 	}
-	return append(findings, d.examineEnvironment(environment)...)
+	return slices.Concat(findings, d.findCommentedAddresses(root, environment), d.examineEnvironment(environment))
+}
+
+// findCommentedAddresses returns a finding for each address or port with a trailing comment. Python reads
+// the comment as part of the value, so the server would not start again. Other keys are not checked,
+// because a password may contain "#", and Keylime ignores obsolete keys.
+func (d DropIn) findCommentedAddresses(root string, environment []string) (findings []Finding) {
+	if d.Profile.TOML || d.Profile.Service == "" {
+		return nil
+	}
+	settings, sources, err := d.Profile.loadWithoutDropIn(root, environment)
+	if err != nil {
+		return nil // Examine reports the file or directory that cannot be read
+	}
+	for _, key := range d.Profile.listenKeys() {
+		isReplaced := slices.ContainsFunc(d.Settings, func(s Setting) bool { return s.Key == key })
+		if !isReplaced && strings.ContainsAny(settings[key], commentPrefixes) {
+			const hint = "move the comment to its own line, because Keylime reads it as part of the value"
+			findings = append(findings, newFinding(true, hint, sources[key], key, ErrMalformed))
+		}
+	}
+	return findings
 }
 
 func (d DropIn) path(root string) string {
@@ -181,7 +202,7 @@ func (d DropIn) examineEnvironment(environment []string) []Finding {
 	for _, variable := range environment {
 		name, _, _ := strings.Cut(variable, "=")
 		if key := keyByVariable[name]; key != "" {
-			findings = append(findings, newFinding(true, "remove the variable from the unit (Environment=, EnvironmentFile=), or from the script that starts the service",
+			findings = append(findings, newFinding(true, "remove the variable from the unit (Environment=, EnvironmentFile=), from the service's container, or from the script that starts the service",
 				"environment variable "+name, "", ErrOverridden))
 		}
 	}

@@ -118,6 +118,63 @@ func TestExamineReportsMalformedFiles(t *testing.T) {
 	}
 }
 
+// Python reads a trailing comment as part of the value, so a server could not listen after its next restart.
+func TestCommentAfterAddressBlocksInstallation(t *testing.T) {
+	const commentedIP = "ip = 192.0.2.10  # Changed from: default"
+	for name, tc := range map[string]struct {
+		profile, line, wantKey string
+		environment            []string
+		planned                []Setting
+	}{
+		"address":                     {profile: Registrar, line: commentedIP, wantKey: "ip"},
+		"plain port":                  {profile: Registrar, line: "port = 8890 ; default", wantKey: "port"},
+		"TLS port":                    {profile: Registrar, line: "tls_port = 8891 # default", wantKey: "tls_port"},
+		"verifier's port":             {profile: Verifier, line: "port = 8881 # default", wantKey: "port"},
+		"variable for another server": {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_REGISTRAR_IP="}, wantKey: "ip"},
+		"variable":                    {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_VERIFIER_IP=0.0.0.0"}},
+		"variable of unknown value":   {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_VERIFIER_IP="}},
+		"replaced by the drop-in":     {profile: Verifier, line: commentedIP, planned: []Setting{{"ip", "0.0.0.0"}}},
+		"password":                    {profile: Verifier, line: "database_url = postgresql://keylime:a#b@db/keylime"},
+		"TOML":                        {profile: Agent, line: `ip = "192.0.2.10" # Changed from: default`},
+		"tenant":                      {profile: Tenant, line: commentedIP},
+	} {
+		root, _ := newConfigDir(t)
+		dropIn := dropInFor(InDropIn, tc.profile)
+		dropIn.Settings = append(dropIn.Settings, tc.planned...)
+		component := dropIn.Profile.Component
+		writeConfig(t, root, component+".conf", "["+component+"]\n"+tc.line+"\n")
+		// An earlier installation has replaced the stock address. The next installation would not.
+		writeConfig(t, root, component+".conf.d/"+DropInFile, "["+component+"]\nip = \"0.0.0.0\"\n")
+		findings := dropIn.Examine(root, tc.environment)
+		if isBlocked := BlockingError(findings) != nil; isBlocked != (tc.wantKey != "") {
+			t.Errorf("%s: got %v", name, findings)
+		}
+		if tc.wantKey != "" && !hasFinding(findings, component+".conf", tc.wantKey, ErrMalformed) {
+			t.Errorf("%s: got %v, want the file and the key %s", name, findings, tc.wantKey)
+		}
+	}
+}
+
+func TestEndpointIgnoresCommentsThatVariablesOverride(t *testing.T) {
+	root, _ := newConfigDir(t)
+	writeConfig(t, root, "verifier.conf", "[verifier]\nip = 192.0.2.10 # old\nport = 8881 ; old\n")
+	verifier, _ := Find(Verifier)
+	settings := must.Get(verifier.LoadWith(root, []string{"KEYLIME_VERIFIER_IP=", "KEYLIME_VERIFIER_PORT="}))(t)
+	if ip, port, err := verifier.Endpoint(settings); ip != "192.0.2.10" || port != 8881 || err != nil {
+		t.Errorf("got %q, %d, %v", ip, port, err)
+	}
+}
+
+// A container's unit lists only the names of the container's variables.
+func TestVariableOfUnknownValueOverridesDropIn(t *testing.T) {
+	root, _ := newConfigDir(t)
+	writeConfig(t, root, "verifier.conf", "[verifier]\n")
+	findings := dropInFor(InDropIn, Verifier).Examine(root, []string{"KEYLIME_VERIFIER_TLS_DIR="})
+	if err := BlockingError(findings); !errors.Is(err, ErrOverridden) {
+		t.Errorf("got %v", err)
+	}
+}
+
 // Keylime silently ignores a misspelled section, so Examine has to warn about it.
 func TestExamineWarnsAboutMisspelledSection(t *testing.T) {
 	for _, section := range []string{"Verifier", " verifier", "VERIFIER"} {

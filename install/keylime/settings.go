@@ -106,12 +106,42 @@ func (p Profile) load(files, environment []string) (Settings, settingSources, er
 		if !ok {
 			continue
 		}
-		sourceByKey[strings.ToLower(key)] = envSourcePrefix + name
+		key = strings.ToLower(key)
+		sourceByKey[key] = envSourcePrefix + name
 		if value != "" {
-			effective[strings.ToLower(key)] = value
+			effective[key] = value
+			continue
+		}
+		// The file's value remains the best guess. Keylime does not read it, so its comment is harmless.
+		if fileValue, isSet := effective[key]; isSet && slices.Contains(p.listenKeys(), key) {
+			effective[key] = withoutComment(fileValue)
 		}
 	}
 	return effective, sourceByKey, nil
+}
+
+// listenKeys returns the keys of the address and the ports that a service listens on.
+func (p Profile) listenKeys() []string { return slices.Compact([]string{"ip", "port", p.PortKey}) }
+
+// commentPrefixes are the characters that start a comment in an INI file, but only at the start of a line.
+const commentPrefixes = "#;"
+
+// withoutComment removes a trailing comment from an address or a port.
+func withoutComment(value string) string {
+	if i := strings.IndexAny(value, commentPrefixes); i >= 0 {
+		return strings.TrimSpace(value[:i])
+	}
+	return value
+}
+
+// hasUnknownValue reports whether a variable sets key, and the environment withholds its value.
+func (p Profile) hasUnknownValue(key string, environment []string) bool {
+	for _, variable := range slices.Backward(environment) {
+		if name, value, _ := strings.Cut(variable, "="); name == p.envVar(key) {
+			return value == ""
+		}
+	}
+	return false
 }
 
 // overridesDropIn reports whether a key is set in the environment, or in a file that is read after

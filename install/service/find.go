@@ -9,15 +9,12 @@ import (
 	"fmt"
 	"math"
 	"path"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/coreos/go-systemd/v22/dbus"
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -107,7 +104,7 @@ func unusableUnitError(name, state string) error {
 // loaded.
 func (u *Unit) load(users account.Database, properties map[string]any) (err error) {
 	u.programs = slices.DeleteFunc(propertyPaths(properties["ExecStart"]), func(name string) bool { return !path.IsAbs(name) })
-	u.env = append(propertyValue[[]string](properties, "Environment"), envFileNames(properties["EnvironmentFiles"])...)
+	u.env = append(propertyValue[[]string](properties, "Environment"), envFileVariables(properties["EnvironmentFiles"])...)
 	u.dynamic = properties["DynamicUser"] == true
 	if u.account, err = unitUser(users, properties); err != nil {
 		return fmt.Errorf("unit %s: %w", u.name, err)
@@ -145,32 +142,6 @@ func dynamicUser(users account.Database, properties map[string]any) account.Acco
 		return users.ByUID(0, 0)
 	}
 	return users.ByUID(int(uid), int(gid))
-}
-
-// maxEnvFileSize limits how much of an environment file is read, in bytes.
-const maxEnvFileSize = 1 << 20
-
-// envFileNames returns the variable names ("NAME=") in the files of EnvironmentFile=. It omits the
-// values, which may be secrets, and skips missing files, which systemd reports itself. Every line
-// with "=" that is not a comment counts, even inside a multi-line value, because an extra name is
-// safer than a missed name.
-func envFileNames(property any) (names []string) {
-	for _, pattern := range propertyPaths(property) {
-		paths, _ := filepath.Glob(pattern) //nolint:errcheck // an invalid pattern matches no files
-		for _, path := range paths {
-			text, err := safefs.ReadFile(path, maxEnvFileSize)
-			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // use the start of an oversized file
-				continue
-			}
-			for line := range strings.Lines(string(text)) {
-				name, _, found := strings.Cut(strings.TrimSpace(line), "=")
-				if found && !strings.HasPrefix(name, "#") && !strings.HasPrefix(name, ";") {
-					names = append(names, strings.TrimSpace(name)+"=")
-				}
-			}
-		}
-	}
-	return names
 }
 
 // describeMissingService explains why a service was not found, for an error message.

@@ -37,7 +37,7 @@ func (u *Unit) Name() string { return u.name }
 func (u *Unit) Account() account.Account { return u.account }
 
 // Environment returns the variables in the unit's Environment=, and the variable names in its
-// EnvironmentFile=.
+// EnvironmentFile=. Of the values in that file, it returns only Keylime's addresses and ports.
 func (u *Unit) Environment() []string { return u.env }
 
 // Executables returns the programs in the unit's ExecStart=.

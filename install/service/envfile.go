@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+
+	"funlab.casa/omen/internal/util/lazyregexp"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// maxEnvFileSize limits how much of an environment file is read, in bytes.
+const maxEnvFileSize = 1 << 20
+
+var (
+	addressVariablePattern = lazyregexp.New(`^KEYLIME_[A-Z_]+_(IP|PORT)$`)
+	// addressValuePattern matches only values that have no escapes or continuation lines.
+	addressValuePattern = lazyregexp.New(`^([\w.:\[\]-]+|"[\w.:\[\]-]+"|'[\w.:\[\]-]+')$`)
+)
+
+// envFileVariables returns the variables in the files of EnvironmentFile=. It skips missing files, which
+// systemd reports itself. Every line with "=" that is not a comment counts, even inside a multi-line
+// value, because an extra name is safer than a missed name.
+func envFileVariables(property any) (variables []string) {
+	for _, pattern := range propertyPaths(property) {
+		paths, _ := filepath.Glob(pattern) //nolint:errcheck // an invalid pattern matches no files
+		for _, path := range paths {
+			text, err := safefs.ReadFile(path, maxEnvFileSize)
+			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // use the start of an oversized file
+				continue
+			}
+			for line := range strings.Lines(string(text)) {
+				name, value, found := strings.Cut(strings.TrimSpace(line), "=")
+				if found && !strings.HasPrefix(name, "#") && !strings.HasPrefix(name, ";") {
+					variables = append(variables, withholdValue(strings.TrimSpace(name), strings.TrimSpace(value)))
+				}
+			}
+		}
+	}
+	return variables
+}
+
+// withholdValue returns "NAME=", because the value may be a secret. The exceptions are Keylime's addresses
+// and ports, which omen-agent needs to reach the service.
+func withholdValue(name, value string) string {
+	if addressVariablePattern.MatchString(name) && addressValuePattern.MatchString(value) {
+		return name + "=" + strings.Trim(value, `"'`)
+	}
+	return name + "="
+}

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package service
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+func TestEnvFileRevealsOnlyKeylimesAddresses(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "env")
+	for line, want := range map[string]string{
+		"KEYLIME_VERIFIER_IP=0.0.0.0":                  "KEYLIME_VERIFIER_IP=0.0.0.0",
+		`  KEYLIME_VERIFIER_IP = "[2001:db8::1]"`:      "KEYLIME_VERIFIER_IP=[2001:db8::1]",
+		"KEYLIME_REGISTRAR_TLS_PORT='8891'\r":          "KEYLIME_REGISTRAR_TLS_PORT=8891",
+		`KEYLIME_VERIFIER_IP=192.0.\`:                  "KEYLIME_VERIFIER_IP=",
+		`KEYLIME_VERIFIER_IP="192.0.`:                  "KEYLIME_VERIFIER_IP=",
+		"KEYLIME_VERIFIER_SERVER_KEY_PASSWORD=hunter2": "KEYLIME_VERIFIER_SERVER_KEY_PASSWORD=",
+		"OTHER_PORT=1":                                 "OTHER_PORT=",
+		"KEYLIME_VERIFIER_TLS_DIR=":                    "KEYLIME_VERIFIER_TLS_DIR=",
+		"# KEYLIME_VERIFIER_IP=0.0.0.0":                "",
+	} {
+		must.OK(t, os.WriteFile(path, []byte(line+"\n"), 0o600))
+		if got := strings.Join(envFileVariables([][]any{{path, false}}), " "); got != want {
+			t.Errorf("%q: got %q, want %q", line, got, want)
+		}
+	}
+}
