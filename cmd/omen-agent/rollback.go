@@ -4,11 +4,16 @@ package main
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"strings"
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -39,7 +44,11 @@ type uninstallCommand struct{}
 
 // Run restores the host to its state before the first install. It prints the completed steps even
 // if some steps failed.
-func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
+func (*uninstallCommand) Run(inv *invocation) error {
+	a, err := inv.newAgent()
+	if err != nil {
+		return explainIfNeverJoined(inv.cli.Config, err)
+	}
 	result, uninstallErr := a.Uninstall(inv.ctx)
 	if result == nil {
 		return uninstallErr
@@ -48,6 +57,33 @@ func (*uninstallCommand) Run(inv *invocation, a *agent.Agent) error {
 		return err
 	}
 	return uninstallErr
+}
+
+// explainIfNeverJoined rewords an error from loading agent.toml if the host has nothing to uninstall, as after
+// a refused first join. The usual hint would ask the operator to complete agent.toml.
+func explainIfNeverJoined(configPath string, err error) error {
+	configErr, isConfigErr := errors.AsType[*config.Error](err)
+	if !isConfigErr || !namesNoServer(configPath) {
+		return err
+	}
+	// The host may have lost its agent.toml after an installation.
+	if _, statErr := os.Stat(config.LastValidPath); !errors.Is(statErr, fs.ErrNotExist) {
+		return err
+	}
+	if sets, setsErr := new(install.Installer).Sets(); setsErr != nil || len(sets) > 0 {
+		return err
+	}
+	configErr.Hint = "there is nothing to undo on this host"
+	return fmt.Errorf("%w, because this host has not joined: %w", install.ErrNotInstalled, configErr)
+}
+
+// namesNoServer reports whether agent.toml is missing, or has no address of OpenBao.
+func namesNoServer(configPath string) bool {
+	c, err := config.Read(configPath)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return len(c.OpenBao.Addresses) == 0
 }
 
 // uninstallDescriptions explains the values of [install.Uninstalled.Folder].
