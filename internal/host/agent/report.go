@@ -45,7 +45,8 @@ const loginAndReportTimeout = time.Minute
 // the request fails, the next check-in sends the report instead.
 func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	a := r.agent
-	if a.Version != "" && r.session == nil && outcome != nil && a.config.HasPushAgent() && !a.IsDaemon {
+	mayNeedNoLogin := a.config.HasPushAgent() || len(a.config.Certificates) == 0
+	if a.Version != "" && r.session == nil && outcome != nil && mayNeedNoLogin && !a.IsDaemon {
 		a.logInAndReport(ctx)
 		return
 	}
@@ -65,9 +66,9 @@ func (r *renewal) reportOutcome(ctx context.Context, outcome *Outcome) {
 	}
 }
 
-// logInAndReport logs in and sends a report after a renewal that has installed only roots. Such a
-// renewal, as on the host of a Keylime push agent, has no session of its own. The daemon does not
-// call logInAndReport, because its next check-in sends the report.
+// logInAndReport logs in and sends a report after a renewal that has installed only roots, or nothing.
+// Such a renewal, as on the host of a Keylime push agent, has no session of its own. The daemon does
+// not call logInAndReport, because its next check-in sends the report.
 func (a *Agent) logInAndReport(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, loginAndReportTimeout)
 	defer cancel()

@@ -47,6 +47,12 @@ func (p *hostPlanner) sendsSettings() bool {
 	return len(p.host.Settings) > 0 || hadSettings(p.record.LastReport()) || p.mayHaveUnreportedChanges()
 }
 
+// enrolsWithoutServices reports whether omen runs the first join of a host for which the file lists nothing to
+// install. That tests the host's TPM and connections before any service depends on them.
+func (p *hostPlanner) enrolsWithoutServices() bool {
+	return p.firstJoin && p.usesSSH() && len(p.host.JoinArgs()) == 0
+}
+
 // joinFlags returns the flags of the join command. A host without settings and removals gets no flags,
 // because its omen-agent may be too old for them.
 func (p *hostPlanner) joinFlags(v visit) (flags []string) {
@@ -56,7 +62,8 @@ func (p *hostPlanner) joinFlags(v visit) (flags []string) {
 	for _, name := range v.removals {
 		flags = append(flags, "--remove="+name)
 	}
-	if p.sendsSettings() {
+	// omen-agent rejects a command that has neither a profile nor settings, but accepts empty settings.
+	if p.sendsSettings() || p.enrolsWithoutServices() {
 		flags = append(flags, SettingsFlag)
 	}
 	if len(flags) > 0 && p.options.Prune {

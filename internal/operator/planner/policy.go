@@ -158,6 +158,9 @@ func (p *hostPlanner) reportsWithoutAccess() bool {
 	if p.host.Trust == fleet.On || p.host.PushAgent {
 		return true
 	}
+	if p.enrolsWithoutServices() { // only a report tells a later apply that the host lacks a new service
+		return true
+	}
 	// A host that loses its last service still has to report that its files are gone.
 	return p.observed.Hosts[p.host.Name].Report != nil && strings.Contains(p.basePolicy(), report.Path(p.observed.AuthPath, p.host.Name))
 }
