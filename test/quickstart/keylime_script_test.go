@@ -5,7 +5,6 @@
 package quickstart
 
 import (
-	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -44,11 +43,14 @@ func TestMigrateFromScriptWithMTLS(t *testing.T) {
 func (s *scriptSite) migrate() {
 	s.recordAttestations(testnet.AgentUUID)
 	s.mustRun("sed -i s/BAO_SKIP_VERIFY=true// .profile") // each command of a page reads this file again
-	s.follow("1. Set up OpenBao", "2. Install Keylime's units", checkSection)
+	s.follow("1. Set up OpenBao", "2. Install Keylime's units")
 	s.mustRun("echo 'export BAO_CACERT=/opt/openbao/tls/tls.crt' >>.profile") // for later shells
-	s.wantCheckToFail("/etc/omen-agent/agent.toml", "no TPM found")           // the file names the software TPM
-	s.wantCheckToFail(".ssh/known_hosts", "Host key verification failed")
+	s.wantEnrolmentToFail()
+	s.follow(checkSection)
 	s.waitForAttestations(testnet.AgentUUID)
+	for _, h := range s.hosts() {
+		h.expect(0, "sha256sum --check certs.sha256")
+	}
 	s.follow("4. Switch to Omen")
 	s.waitForAttestations(testnet.AgentUUID)
 	if gap := s.longestAttestationGap(); gap >= 4*time.Minute {
@@ -60,17 +62,25 @@ func (s *scriptSite) migrate() {
 
 const (
 	scriptGuide  = "docs/migrate.md#migrate-from-a-renewal-script-with-a-token"
-	checkSection = "3. Write fleet.toml and check"
+	checkSection = "3. Enrol the hosts and check"
 )
 
-// wantCheckToFail runs the guide's last command before it stops Keylime, while a file is missing.
-func (s *scriptSite) wantCheckToFail(file, wantError string) {
+// wantEnrolmentToFail runs the guide's check while the server has no TPM, and the node's host key is unknown.
+// Keylime must keep attesting, and the rollback must find nothing to undo.
+func (s *scriptSite) wantEnrolmentToFail() {
 	s.t.Helper()
 	blocks := mdtest.ParseBlocks(string(must.Get(mdtest.ReadPage(filepath.Join(s.tools.Module, scriptGuide)))(s.t)))
-	i := slices.IndexFunc(blocks, func(b mdtest.Block) bool { return b.Section == checkSection && b.Lang == "console" })
-	check := must.Get(mdtest.ParseExchanges(blocks[i].Text))(s.t)[0].Command
-	check = strings.ReplaceAll(check, "192.0.2.11", hostAddress(s.node.name))
-	s.expect(0, fmt.Sprintf("mv %[1]s missing; ! { %[2]s; } 2>&1; code=$?; mv missing %[1]s; exit $code", file, check), wantError)
+	blocks = slices.DeleteFunc(blocks, func(b mdtest.Block) bool { return b.Section != checkSection })
+	addresses := strings.NewReplacer("192.0.2.10", hostAddress(s.name), "192.0.2.11", hostAddress(s.node.name))
+	s.WriteFile("/root/fleet.toml", addresses.Replace(blocks[0].Text))
+	check := must.Get(mdtest.ParseExchanges(blocks[1].Text))(s.t)[0].Command
+
+	const agentConfig = "/etc/omen-agent/agent.toml" // names the software TPM
+	s.mustRun("mv " + agentConfig + " .ssh/known_hosts .")
+	s.expect(0, "! "+check+" --yes", `no\s+TPM\s+found`, `Host\s+key\s+verification\s+failed`)
+	s.expect(2, "omen-agent uninstall", "not installed")
+	s.mustRun("mv agent.toml " + agentConfig + " && mv known_hosts .ssh/")
+	s.waitForAttestations(testnet.AgentUUID)
 }
 
 func (s *scriptSite) rollBackAndFinish() {
