@@ -135,8 +135,10 @@ func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
 		return
 	}
 	setMapEntry(&s.Served, c.Name, finding.Err == nil)
-	// If the last renewal could not make a service present its certificate, another would not help.
-	c.wrongCertServed = !isUnverified && errors.As(finding.Err, new(*probe.WrongLeafError))
+	// If the last renewal could not make a service present its certificate, another is unlikely to help. A
+	// retry is still worth its reload while clients reject the certificate that the service presents.
+	mayRetry := !isUnverified || f.services[c.Name].presentsExpired()
+	c.wrongCertServed = mayRetry && errors.As(finding.Err, new(*probe.WrongLeafError))
 	if finding.Err == nil {
 		s.Unverified = slices.DeleteFunc(s.Unverified, isThis)
 	}

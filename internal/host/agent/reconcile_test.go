@@ -3,6 +3,8 @@
 package agent
 
 import (
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -195,18 +197,24 @@ func TestAgentIsSupersededOnlyByAppliedNewerConfig(t *testing.T) {
 	}
 }
 
-func TestWrongCertificateCountsOnlyAfterVerifiedInstallation(t *testing.T) {
+func TestWrongCertificateCountsOnlyIfVerifiedBeforeOrExpired(t *testing.T) {
+	wrong := new(probe.WrongLeafError)
+	expired := x509.CertificateInvalidError{Reason: x509.Expired}
 	for name, tc := range map[string]struct {
 		unverified      string
+		err             error
 		reloading, want bool
 	}{
-		"verified":   {want: true},
-		"unverified": {unverified: "web"},
-		"reloading":  {reloading: true},
+		"verified":                          {err: wrong, want: true},
+		"unverified":                        {err: wrong, unverified: "web"},
+		"reloading":                         {err: wrong, reloading: true},
+		"unverified and expired":            {err: errors.Join(wrong, expired), unverified: "web", want: true},
+		"reloading and expired":             {err: errors.Join(wrong, expired), unverified: "web", reloading: true},
+		"installed certificate has expired": {err: expired, unverified: "web"},
 	} {
 		s := &State{Status: &Status{Unverified: []install.UnverifiedCertificate{{Certificate: tc.unverified}}}}
 		c := &Certificate{Certificate: install.Certificate{Name: "web"}, reloading: tc.reloading}
-		s.addProbe(&facts{services: map[string]serviceFacts{}}, c, install.Finding{Err: new(probe.WrongLeafError)})
+		s.addProbe(&facts{services: map[string]serviceFacts{}}, c, install.Finding{Err: tc.err})
 		if c.wrongCertServed != tc.want {
 			t.Errorf("%s: got %t", name, c.wrongCertServed)
 		}
