@@ -8,6 +8,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -141,6 +142,34 @@ func TestVerifiedNameWithoutItsCertificateIsFault(t *testing.T) {
 			}
 			findings := s.installer.Verify(t.Context(), []Item{s.item})
 			if !slices.ContainsFunc(findings, func(f Finding) bool { return f.Check == servedCheck && f.Err != nil }) {
+				t.Errorf("got %+v", findings)
+			}
+		})
+	}
+}
+
+func TestWildcardBehindNewRejectingDefaultIsNoFault(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	for names, want := range map[string]string{"*.apps.test": "not checked", "*.apps.test wiki.apps.test": "in use"} {
+		t.Run(names, func(t *testing.T) {
+			s := startVirtualHosts(t, sameCertificate, names)
+			must.OK(t, s.renew(s.newItemFor(names)))
+			s.setDefaultServer(noCertificate)
+			must.OK(t, exec.Command("/bin/sh", "/srv/hook").Run()) // the administrator reloads nginx
+			wait.For(t, time.Minute, "the new default server", func() bool {
+				_, err := presentedFor(t.Context(), s.item.Service.Probe, "unknown.test")
+				return isRefusal(err)
+			})
+			wait.For(t, time.Minute, "a port that is "+want, func() bool { return s.describePort() == want })
+
+			must.OK(t, s.renew(s.newItemFor(names)))
+			if got := s.describePort(); got != want {
+				t.Errorf("the port is %q, want %q", got, want)
+			}
+			findings := s.installer.Verify(t.Context(), []Item{s.item})
+			if slices.ContainsFunc(findings, func(f Finding) bool { return f.Check == servedCheck && f.Err != nil }) {
 				t.Errorf("got %+v", findings)
 			}
 		})

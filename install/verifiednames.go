@@ -86,8 +86,9 @@ func checkVerifiedNames(ctx context.Context, hs *hostState, svc *managedService)
 	defer cancel()
 	verified := readVerifiedNames(hs)
 	names := realNames(target.Leaf)
+	hasRealName := len(names) > 0
 	hint := ""
-	if len(names) == 0 {
+	if !hasRealName {
 		names = requestableNames(target.Leaf)
 		hint = ". If the service has a new default site, also list the real name of one site for this certificate"
 	}
@@ -96,8 +97,10 @@ func checkVerifiedNames(ctx context.Context, hs *hostState, svc *managedService)
 			continue
 		}
 		presented, err := presentedFor(ctx, svc.address, name)
-		if isRefusal(err) { // the cause is left out, because its port numbers would change the alarm at each probe
-			return fmt.Errorf("%s used to present the installed certificate for %s, but now refuses the handshake%s", svc.address, name, hint)
+		// A healthy server may refuse the name that was invented for a wildcard.
+		if hasRealName && isRefusal(err) {
+			// The cause is left out, because its port numbers would change the alarm at each probe.
+			return fmt.Errorf("%s used to present the installed certificate for %s, but now refuses the handshake", svc.address, name)
 		}
 		if err == nil && !isValidFor(presented, name, target) {
 			return fmt.Errorf("%s used to present the installed certificate for %s, but now presents another certificate%s", svc.address, name, hint)
