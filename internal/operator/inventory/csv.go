@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/csv"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,9 +16,12 @@ import (
 
 // sheet is a host list as headers and rows, independent of its source format.
 type sheet struct {
-	headers   []string
-	rows      []sheetRow
-	omissions []fleet.ValidationError // missing data that does not invalidate any row
+	headers    []string
+	rows       []sheetRow
+	omissions  []fleet.ValidationError // missing data that does not invalidate any row
+	headerLine int                     // 0 unless the file has a header row
+	rowsAbove  []sheetRow              // the lines above the headers of a CSV file
+	notes      []string                // ignored text, which does not count as skipped
 }
 
 // clearTemplateCells clears the cells of recognized columns that contain a template, which only
@@ -55,6 +59,10 @@ func readCSV(text string) (best *sheet, problem *fleet.ValidationError) {
 			bestCount = countKnownColumns(s.headers)
 		}
 	}
+	if best != nil {
+		best.noteHostsAbove()
+		best.noteSurplusCells()
+	}
 	if best == nil && text != "" {
 		best = readPlainList(text)
 	}
@@ -65,15 +73,67 @@ func readCSV(text string) (best *sheet, problem *fleet.ValidationError) {
 	return best, nil
 }
 
+// width returns the number of columns, without the empty headers that a spreadsheet adds on the right.
+func (s *sheet) width() int {
+	width := len(s.headers)
+	for width > 0 && strings.TrimSpace(s.headers[width-1]) == "" {
+		width--
+	}
+	return width
+}
+
+// noteHostsAbove names the possible hosts above the header of a single column. In a list without a header,
+// a host called "server" looks like that header.
+func (s *sheet) noteHostsAbove() {
+	if s.width() != 1 {
+		return
+	}
+	var names []string
+	for _, row := range s.rowsAbove {
+		if len(row.cells) == 0 {
+			continue
+		}
+		if name := withoutComment(firstValue(row.cells[0])); isName(name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) > 0 {
+		s.notes = append(s.notes, fmt.Sprintf(`ignored %s, because %s on line %d looks like the heading. If these are hosts, add the heading "host" as the first line`,
+			strings.Join(names, ", "), quoteTruncated(s.headers[0]), s.headerLine))
+	}
+}
+
+// noteSurplusCells names the cells that are to the right of the last header.
+func (s *sheet) noteSurplusCells() {
+	width := s.width()
+	for _, row := range s.rows {
+		if surplus := slices.Concat(row.cells[min(width, len(row.cells)):]...); len(surplus) > 0 {
+			s.notes = append(s.notes, fmt.Sprintf("line %d: ignored %s, because the row has more cells than there are headings. Put a cell with several values in quotes",
+				row.line, quoteTruncated(strings.Join(surplus, ", "))))
+		}
+	}
+}
+
+func withoutComment(line string) string {
+	text, _, _ := strings.Cut(line, "#")
+	return strings.TrimSpace(text)
+}
+
+// isName reports whether text is a valid DNS name or IP address.
+func isName(text string) bool {
+	_, problem := fleet.NormalizeName(strings.TrimSuffix(text, "."))
+	return text != "" && problem == ""
+}
+
 // readPlainList parses a list with one host name per line, and comments. It returns nil for any other text.
 func readPlainList(text string) *sheet {
 	s := &sheet{headers: []string{"host"}}
 	for i, line := range strings.Split(text, "\n") {
-		name, _, _ := strings.Cut(line, "#")
-		if name = strings.TrimSpace(name); name == "" {
+		name := withoutComment(line)
+		if name == "" {
 			continue
 		}
-		if _, problem := fleet.NormalizeName(strings.TrimSuffix(name, ".")); problem != "" {
+		if !isName(name) {
 			return nil
 		}
 		s.rows = append(s.rows, newRow(i+1, []string{name}))
@@ -84,18 +144,45 @@ func readPlainList(text string) *sheet {
 // readCSVWithSeparator parses CSV with the given separator. It returns nil if it finds no header
 // row.
 func readCSVWithSeparator(text []byte, separator rune) (s *sheet) {
+	var rowsAbove []sheetRow
 	for line := 1; len(text) > 0 && (s != nil || line <= maxHeaderLine); {
 		cells, length := readRecord(text, separator)
 		switch {
 		case s != nil && !slices.Equal(cells, s.headers): // skip headers that repeat on each printed page
 			s.rows = append(s.rows, newRow(line, cells))
-		case s == nil && countKnownColumns(cells) > 0:
-			s = &sheet{headers: cells}
+		case s == nil && countKnownColumns(cells) > 0 && !isComment(cells, text[length:], separator):
+			s = &sheet{headers: cells, headerLine: line, rowsAbove: rowsAbove}
+		case s == nil:
+			rowsAbove = append(rowsAbove, newRow(line, cells))
 		}
 		line += bytes.Count(text[:length], []byte("\n"))
 		text = text[length:]
 	}
 	return s
+}
+
+// isComment reports whether a line that has the words of a header row is a comment, such as "# VM". A table's
+// header row can also start with "#", as in "#,host" or "#host,ip". It differs from a comment in that the
+// rows of the table follow it.
+func isComment(cells []string, textBelow []byte, separator rune) bool {
+	first := strings.TrimSpace(cells[0])
+	if !strings.HasPrefix(first, "#") {
+		return false
+	}
+	if len(cells) == 1 {
+		return true
+	}
+	if first == "#" { // the header of a column of row numbers
+		return false
+	}
+	for line := range bytes.Lines(textBelow) {
+		if text := withoutComment(string(line)); text != "" {
+			next := strings.Split(text, string(separator))
+			isNextHeader := countKnownColumns(next) >= countKnownColumns(cells)
+			return len(next) == 1 || isNextHeader
+		}
+	}
+	return true
 }
 
 // maxStrayQuotes limits the number of stray quotes in a record, because the record is parsed again

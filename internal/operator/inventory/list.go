@@ -31,7 +31,7 @@ func FromList(file string, text []byte, defaults Defaults) (*Inventory, error) {
 	p := &listParser{defaults: defaults, inventory: new(Inventory), hosts: map[string]*Host{}, fqdns: map[string]string{}}
 	p.parseSheet(s)
 	if len(p.hosts)+len(p.errs) == 0 {
-		p.addError(sheetRow{}, "the list is empty", "")
+		p.addError(sheetRow{}, "the list is empty", strings.Join(s.notes, ". "))
 	}
 	if len(p.inventory.Hosts) == 0 {
 		return nil, &fleet.Error{File: file, Errors: p.errs}
@@ -62,6 +62,7 @@ func (p *listParser) parseSheet(s *sheet) {
 	if len(unused) > 0 {
 		p.inventory.warnf("ignored columns: %s", strings.Join(unused, ", "))
 	}
+	p.inventory.Warnings = append(p.inventory.Warnings, s.notes...)
 	s.clearTemplateCells(p.columns)
 	hasErrors := map[*Host]bool{}
 	rows := map[*Host]sheetRow{}

@@ -141,6 +141,7 @@ func TestListRejectsInvalidInput(t *testing.T) {
 		"":                                 "list:1: the column names are missing",
 		"web3,a\nweb4,b\n":                 "list:1: the column names are missing",
 		"host\n":                           "the list is empty",
+		"web1\nserver\n":                   `the list is empty: ignored web1, because "server" on line 2`,
 		"host,ip\n,10.0.0.3\n":             "list:2: the host name is missing",
 		"host,ip\nweb3,10.0.0.256\n":       `list:2: the address "10.0.0.256" is not a DNS name`,
 		"host\n\n10.0.0.3\n":               `list:3: "10.0.0.3" is not a host name`,
@@ -186,5 +187,41 @@ func TestPlainListOfHosts(t *testing.T) {
 	inv, err := FromList("list", []byte("# web\r\nweb3\r\n\r\nweb4.other.test # new\r\n"), Defaults{Program: "nginx", Domain: "example.test"})
 	if err != nil || len(inv.Hosts) != 2 || inv.Hosts[1].Names["nginx"][0] != "web4.other.test" {
 		t.Errorf("%+v, %v", inv, err)
+	}
+}
+
+func TestListDropsNothingSilently(t *testing.T) {
+	for name, tc := range map[string]struct{ text, wantHosts, wantNote string }{
+		"comment like a heading":      {text: "# Physical\nweb1\nweb2\n# VM\nweb3\n", wantHosts: "web1 web2 web3"},
+		"comment with a comma":        {text: "web1\n  # Server, roles\n\n# a, b\nweb2 # c, d\n", wantHosts: "web1 web2"},
+		"comment above a heading":     {text: "# Server\nhost,ip\nweb1,10.0.0.1\n", wantHosts: "web1"},
+		"two cells above a heading":   {text: "# Name, address\nhost,ip\nweb1,10.0.0.1\n", wantHosts: "web1"},
+		"column of row numbers":       {text: "#,Hostname\n1,web1\n2,server\n", wantHosts: "server web1"},
+		"table's heading with a mark": {text: "#host,role\nweb1,server\n", wantHosts: "web1"},
+		"host like a heading":         {text: "web1\n# old\nweb2 # new\nserver\ndb1\n", wantHosts: "db1", wantNote: `ignored web1, web2, because "server" on line 4`},
+		"title and host above":        {text: "Our machines\nweb1\nserver\ndb1\n", wantHosts: "db1", wantNote: "ignored web1, because"},
+		"padded single column":        {text: "web1,\nserver,\ndb1,\n", wantHosts: "db1", wantNote: "ignored web1, because"},
+		"one-word title":              {text: "Inventory\nhost\nweb1\n", wantHosts: "web1", wantNote: "ignored Inventory, because"},
+		"longer title":                {text: "Our machines\nhost\nweb1\n", wantHosts: "web1"},
+		"title of a table":            {text: "Inventory\nhost,ip\nweb1,10.0.0.1\n", wantHosts: "web1"},
+		"heading as the note advises": {text: "host\nweb1\nserver\n", wantHosts: "server web1"},
+		"surplus cells":               {text: "host,names\nweb4,a.test,b.test,c.test\n", wantHosts: "web4", wantNote: `line 2: ignored "b.test, c.test"`},
+		"surplus cell, padded":        {text: "host,names,\nweb4,a.test,b.test\n", wantHosts: "web4", wantNote: `line 2: ignored "b.test"`},
+		"empty surplus cells":         {text: "host,names\nweb4,a.test,,-\n", wantHosts: "web4"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inv := must.Get(FromList("list", []byte(tc.text), Defaults{}))(t)
+			var hosts []string
+			for _, h := range inv.Hosts {
+				hosts = append(hosts, h.Name)
+			}
+			if got := strings.Join(hosts, " "); got != tc.wantHosts || inv.Skipped != 0 {
+				t.Errorf("imported %q and skipped %d, want %q", got, inv.Skipped, tc.wantHosts)
+			}
+			notes := strings.Join(inv.Warnings, "\n")
+			if !strings.Contains(notes, tc.wantNote) || (notes == "") != (tc.wantNote == "") {
+				t.Errorf("got the notes %q, want %q", notes, tc.wantNote)
+			}
+		})
 	}
 }
