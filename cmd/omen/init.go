@@ -22,12 +22,12 @@ import (
 type initCommand struct {
 	Address   []string     `placeholder:"URL" help:"Address at which hosts reach OpenBao, such as https://bao.example.test:8200. Can be repeated. Default: the addresses that its nodes report."`
 	PKI       string       `name:"pki" placeholder:"MOUNT" help:"PKI mount that issues the hosts' certificates. It is created if it does not exist. Default: a new mount named pki_int."`
-	PKIRoot   pemFile      `name:"pki-root" placeholder:"FILE" help:"PEM file with the root CA of that mount. Needed if OpenBao does not have the root, or if you replaced it manually."`
+	PKIRoot   pemFiles     `name:"pki-root" placeholder:"FILE" help:"PEM file with the root CA of that mount. Needed if OpenBao does not have the root, or if you replaced it manually. Can be repeated."`
 	CAName    string       `name:"ca-name" default:"Omen" placeholder:"NAME" help:"Prefix for the names of new CAs."`
 	Domain    []domainFlag `placeholder:"NAME" help:"Limit a new root CA to this DNS domain and its subdomains. Can be repeated."`
 	Keylime   bool         `help:"Create a separate CA for Keylime's client certificates. This is the default if /etc/keylime exists on this machine."`
-	Virtual   pemFile      `name:"virtual-roots" placeholder:"FILE" help:"PEM file with the CAs that certify the TPMs of your virtual machines."`
-	Listener  pemFile      `name:"listener-ca" placeholder:"FILE" help:"PEM file with CAs that hosts should trust for OpenBao's listener, in addition to the CA in use. Use it to publish the next CA in advance, and to withdraw the old CA afterwards."`
+	Virtual   pemFiles     `name:"virtual-roots" placeholder:"FILE" help:"PEM file with the CAs that certify the TPMs of your virtual machines. Can be repeated."`
+	Listener  pemFiles     `name:"listener-ca" placeholder:"FILE" help:"PEM file with CAs that hosts should trust for OpenBao's listener, in addition to the CA in use. Use it to publish the next CA in advance, and to withdraw the old CA afterwards. Can be repeated."`
 	AuthPath  string       `default:"auth/tpm" placeholder:"auth/NAME" help:"Mount path of the auth method."`
 	Plugin    string       `type:"existingfile" placeholder:"FILE" help:"Path of the plugin binary. Needed if this machine is not an OpenBao node."`
 	Installed bool         `name:"plugin-installed" help:"Confirm that the plugin is installed on every node. Needed if omen cannot reach each node."`
@@ -68,13 +68,11 @@ func (c *initCommand) run(s *session) error {
 	if c.Policies {
 		return s.printCommands(setup.Policies(bao))
 	}
-	_, statErr := os.Stat("/etc/keylime")
-	hasKeylime := statErr == nil
-	plan, server := setup.Init(bao, setup.InitOptions{
-		AuthPath: c.AuthPath, Addresses: c.Address, PluginPath: c.Plugin, PluginInstalled: c.Installed, VirtualRoots: string(c.Virtual),
-		PKI: c.PKI, PKIRoot: string(c.PKIRoot), CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || hasKeylime,
-		ListenerCAs: string(c.Listener), PackageDir: pluginbinary.PackageDir,
-	})
+	options, err := c.options(s.stderr)
+	if err != nil {
+		return err
+	}
+	plan, server := setup.Init(bao, options)
 	if err := plan.Err(); err != nil {
 		return err
 	}
@@ -106,6 +104,25 @@ func (c *initCommand) run(s *session) error {
 		output.sample = sampleFleetFile(f.Document)
 	}
 	return showResultOrError(s, bao, output, printInitResult)
+}
+
+// options converts the flags to the options of the setup.
+func (c *initCommand) options(warnings io.Writer) (setup.InitOptions, error) {
+	_, statErr := os.Stat("/etc/keylime")
+	hasKeylime := statErr == nil
+	options := setup.InitOptions{
+		AuthPath: c.AuthPath, Addresses: c.Address, PluginPath: c.Plugin, PluginInstalled: c.Installed, PKI: c.PKI,
+		CAName: c.CAName, Domains: domainNames(c.Domain), Keylime: c.Keylime || hasKeylime, PackageDir: pluginbinary.PackageDir,
+	}
+	var err error
+	if options.PKIRoot, err = c.PKIRoot.join("--pki-root", warnings); err != nil {
+		return options, err
+	}
+	if options.VirtualRoots, err = c.Virtual.join("--virtual-roots", warnings); err != nil {
+		return options, err
+	}
+	options.ListenerCAs, err = c.Listener.join("--listener-ca", warnings)
+	return options, err
 }
 
 // confirmAndExecute prints the steps and notes of a plan, and executes it if the operator confirms.

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"encoding/pem"
 	"io"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
 // newSparseFile creates a sparse file of 64 MiB and returns its path.
@@ -40,13 +42,59 @@ func TestInitPEMInputSources(t *testing.T) {
 	defer func(saved *os.File) { os.Stdin = saved }(os.Stdin)
 	os.Stdin = input
 
+	options := must.Get(parseInit(t, "--pki-root", dir+"/root.pem", "--virtual-roots", "-").options(io.Discard))(t)
+	if options.PKIRoot != "root" || options.VirtualRoots != "virtual" {
+		t.Errorf("read %q and %q", options.PKIRoot, options.VirtualRoots)
+	}
+}
+
+func parseInit(t *testing.T, args ...string) *initCommand {
+	t.Helper()
 	c := new(cli)
-	parser, err := newParser(c, io.Discard, io.Discard)
-	must.OK(t, err)
-	_, err = parser.Parse([]string{"init", "--pki-root", dir + "/root.pem", "--virtual-roots", "-"})
-	must.OK(t, err)
-	if string(c.Init.PKIRoot) != "root" || string(c.Init.Virtual) != "virtual" {
-		t.Errorf("read %q and %q", c.Init.PKIRoot, c.Init.Virtual)
+	parser := must.Get(newParser(c, io.Discard, io.Discard))(t)
+	must.Get(parser.Parse(append([]string{"init"}, args...)))(t)
+	return &c.Init
+}
+
+func TestInitUsesEveryPEMFile(t *testing.T) {
+	a, b := string(testca.New(t, "a").RootPEM), string(testca.New(t, "b").RootPEM)
+	block, _ := pem.Decode([]byte(b))
+	t.Chdir(t.TempDir())
+	for name, content := range map[string]string{
+		"a": a, "b": b, "commented": "# a\n" + a, "no-newline": strings.TrimSpace(a), "der": string(block.Bytes),
+		"windows": "\ufeff" + strings.ReplaceAll(b, "\n", "\r\n"), "empty": "", "blank": "\r\n", "text": "Permission denied\n",
+	} {
+		must.OK(t, os.WriteFile(name, []byte(content), 0o600))
+	}
+	for files, tc := range map[string]struct {
+		want, wantWarning string
+		wantErr           bool
+	}{
+		"commented":          {want: "# a\n" + a},
+		"a b":                {want: a + b},
+		"no-newline windows": {want: a + b},
+		"a der":              {want: a + b},
+		"empty":              {wantWarning: "empty adds no certificate"},
+		"empty b":            {want: b, wantWarning: "empty adds no certificate"},
+		"a blank":            {want: a, wantWarning: "blank adds no certificate"},
+		"a text":             {wantErr: true},
+		"text a":             {wantErr: true},
+	} {
+		for _, flag := range []string{"--virtual-roots", "--pki-root", "--listener-ca"} {
+			var args []string
+			for file := range strings.FieldsSeq(files) {
+				args = append(args, flag, file)
+			}
+			var warnings strings.Builder
+			options, err := parseInit(t, args...).options(&warnings)
+			got := map[string]string{"--virtual-roots": options.VirtualRoots, "--pki-root": options.PKIRoot, "--listener-ca": options.ListenerCAs}[flag]
+			if got != tc.want || (err != nil) != tc.wantErr {
+				t.Errorf("%v: got %q, %v", args, got, err)
+			}
+			if !strings.Contains(warnings.String(), tc.wantWarning) || (warnings.Len() == 0) != (tc.wantWarning == "") {
+				t.Errorf("%v: got the warnings %q", args, &warnings)
+			}
+		}
 	}
 }
 
