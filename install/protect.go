@@ -75,48 +75,97 @@ func (u *liveUpdate) protect(hs *hostState, dir *livedir.Dir, likely ...snapshot
 }
 
 // release decides about a certificate that omen-agent gives up, and of which the site has replaced some
-// files. It leaves a matching key and certificate wherever the files allow that.
+// files. It leaves a matching key and certificate wherever the files allow that. certificate is empty for
+// files that belong to no certificate, such as the CA file.
 func (u *liveUpdate) release(hs *hostState, dir *livedir.Dir, certificate string, foreign []foreignFile) error {
-	belongs := func(name string) bool { return generation.CertificateOf(hs.config.Set.Name, name) == certificate }
-	ownNames := lists.Filter(lists.Subtract(u.names(), u.needed...), belongs)
-	var site, originals [][]byte
-	for _, file := range foreign {
-		site = append(site, file.content)
-		ownNames = lists.Subtract(ownNames, file.name)
+	if certificate == "" {
+		u.leaveForeign(hs, foreign)
+		return nil
 	}
-	var restored, own [][]byte // the contents of ownNames after and before the update
-	for _, file := range u.write {
-		if belongs(file.Name) && !slices.Contains(u.needed, file.Name) {
-			originals = append(originals, file.Content)
-		}
-		if slices.Contains(ownNames, file.Name) {
-			restored = append(restored, file.Content)
-		}
-	}
-	isSealed := false
-	for _, file := range hs.liveFiles(hs.current) {
-		if slices.Contains(ownNames, file.Name) {
-			own = append(own, file.Content)
-			isSealed = isSealed || dir.LinksInto(file.Name, DefaultRunDir)
-		}
-	}
-	fitsOwn := !isSealed && formKeyPair(site, own) // a sealed key disappears with its generation
-	switch {
-	case certificate == "", formKeyPair(site, slices.Concat(site, restored)):
-	case !fitsOwn && slices.ContainsFunc(site, isPEM) && formKeyPair(originals, originals):
+	files := u.releasedFiles(hs, dir, certificate, foreign)
+	action := files.chooseAction()
+	if action == restoreAllOriginals {
 		return keepReplaced(hs, foreign...)
-	case !isSealed && len(ownNames) > 0:
-		u.leave(ownNames...)
-		hs.note("left %s in %s, because the site's file %s may need them", strings.Join(ownNames, ", "), hs.config.Set.Folder, foreign[0].name)
 	}
+	if action == leaveAllFiles {
+		u.leave(files.ownNames...)
+		hs.note("left %s in %s, because the site's file %s may need them", strings.Join(files.ownNames, ", "), hs.config.Set.Folder, foreign[0].name)
+	}
+	u.leaveForeign(hs, foreign)
+	u.leave(lists.Filter(u.remove, keylime.IsBundle)...) // a service that keeps its certificate does not start without its CA file
+	return nil
+}
+
+func (u *liveUpdate) leaveForeign(hs *hostState, foreign []foreignFile) {
 	for _, file := range foreign {
 		u.leave(file.name)
 		hs.note("left %s, which omen-agent did not write", hs.livePath(file.name))
 	}
-	if certificate != "" { // a service that keeps its certificate does not start without its CA file
-		u.leave(lists.Filter(u.remove, keylime.IsBundle)...)
+}
+
+// releasedFiles describes the files of one certificate that omen-agent gives up.
+type releasedFiles struct {
+	ownNames []string // the files that the site has not replaced
+	isSealed bool     // whether one of ownNames is a TPM-sealed key, which disappears with its generation
+
+	site      [][]byte // the contents of the files that the site has replaced
+	own       [][]byte // the contents of ownNames before the update
+	restored  [][]byte // the contents of ownNames after the update
+	originals [][]byte // all contents that the update would write, also in place of the site's files
+}
+
+func (u *liveUpdate) releasedFiles(hs *hostState, dir *livedir.Dir, certificate string, foreign []foreignFile) releasedFiles {
+	names := lists.Filter(lists.Subtract(u.names(), u.needed...), func(name string) bool {
+		return generation.CertificateOf(hs.config.Set.Name, name) == certificate
+	})
+	files := releasedFiles{ownNames: names}
+	for _, file := range foreign {
+		files.site = append(files.site, file.content)
+		files.ownNames = lists.Subtract(files.ownNames, file.name)
 	}
-	return nil
+	for _, file := range u.write {
+		if slices.Contains(names, file.Name) {
+			files.originals = append(files.originals, file.Content)
+		}
+		if slices.Contains(files.ownNames, file.Name) {
+			files.restored = append(files.restored, file.Content)
+		}
+	}
+	for _, file := range hs.liveFiles(hs.current) {
+		if slices.Contains(files.ownNames, file.Name) {
+			files.own = append(files.own, file.Content)
+			files.isSealed = files.isSealed || dir.LinksInto(file.Name, DefaultRunDir)
+		}
+	}
+	return files
+}
+
+// A releaseAction says which files of a released certificate stay in the live directory.
+type releaseAction int
+
+const (
+	leaveSiteFiles      releaseAction = iota // the update restores or removes only omen-agent's files
+	leaveAllFiles                            // the update changes none of the certificate's files
+	restoreAllOriginals                      // the update also replaces the site's files, and keeps copies
+)
+
+// chooseAction returns the first action that leaves a matching key and certificate. If there is no such
+// action, it leaves as many files as it can.
+func (f releasedFiles) chooseAction() releaseAction {
+	canLeaveOwn := len(f.ownNames) > 0 && !f.isSealed
+	isKnownFormat := slices.ContainsFunc(f.site, isPEM) // a file in another format may match without omen-agent knowing
+	switch {
+	case formKeyPair(f.site, f.site), formKeyPair(f.site, f.restored):
+		return leaveSiteFiles
+	case canLeaveOwn && formKeyPair(f.site, f.own):
+		return leaveAllFiles
+	case isKnownFormat && formKeyPair(f.originals, f.originals):
+		return restoreAllOriginals
+	case canLeaveOwn:
+		return leaveAllFiles
+	default:
+		return leaveSiteFiles
+	}
 }
 
 func isPEM(content []byte) bool {

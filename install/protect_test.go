@@ -167,33 +167,57 @@ func TestUninstallKeepsFileWhoseNamesakeHasOtherContent(t *testing.T) {
 }
 
 func TestUninstallLeavesMatchingKeyPair(t *testing.T) {
-	const certPath = webLiveDir + "web.crt"
-	for _, change := range []string{"new pair", "only a key", "certificate for the original key", "certificate for Omen's key"} {
-		t.Run(change, func(t *testing.T) {
+	const certPath, caPath = webLiveDir + "web.crt", webLiveDir + "ca.crt"
+	// Each string names a key or a certificate in the maps below. An empty string stands for no file.
+	for name, tc := range map[string]struct {
+		hasOriginals, isSealed bool
+		siteKey, siteCert      string
+		wantKey, wantCert      string
+		wantCopy               bool
+	}{
+		"new pair":                   {hasOriginals: true, siteKey: "site", siteCert: "site", wantKey: "site", wantCert: "site"},
+		"new pair, no originals":     {siteKey: "site", siteCert: "site", wantKey: "site", wantCert: "site"},
+		"for the original key":       {hasOriginals: true, siteCert: "edited original", wantKey: "original", wantCert: "edited original"},
+		"for Omen's key":             {hasOriginals: true, siteCert: "edited Omen", wantKey: "Omen", wantCert: "edited Omen"},
+		"for the sealed key":         {hasOriginals: true, isSealed: true, siteCert: "edited Omen", wantKey: "original", wantCert: "original", wantCopy: true},
+		"sealed key, no originals":   {isSealed: true, siteCert: "edited Omen", wantCert: "edited Omen"},
+		"only a key":                 {hasOriginals: true, siteKey: "site", wantKey: "original", wantCert: "original", wantCopy: true},
+		"only a key, no originals":   {siteKey: "site", wantKey: "site", wantCert: "Omen"},
+		"unknown format":             {hasOriginals: true, siteCert: "text", wantKey: "Omen", wantCert: "text"},
+		"unknown format, sealed key": {hasOriginals: true, isSealed: true, siteCert: "text", wantKey: "original", wantCert: "text"},
+	} {
+		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)
 			original, omens, sites := h.webItem(), h.webItem(), h.webItem()
-			h.write(webKeyPath, string(original.Key), 0o600)
-			h.write(certPath, string(original.Chain), 0o644)
-			must.OK(t, h.renew(omens))
-			want := original
-			switch change {
-			case "new pair":
-				want = sites
-				h.replace(webKeyPath, string(sites.Key))
-				h.replace(certPath, string(sites.Chain))
-			case "only a key":
-				h.replace(webKeyPath, string(sites.Key))
-				defer h.checkCopies(string(sites.Key))
-			case "certificate for Omen's key":
-				want = omens
-				fallthrough
-			default:
-				want.Chain = append(slices.Clone(want.Chain), "# edited\n"...)
-				h.replace(certPath, string(want.Chain))
+			keys := map[string]string{"original": string(original.Key), "Omen": string(omens.Key), "site": string(sites.Key)}
+			certs := map[string]string{"original": string(original.Chain), "Omen": string(omens.Chain), "site": string(sites.Chain), "text": siteContent}
+			certs["edited original"] = certs["original"] + "# edited\n"
+			certs["edited Omen"] = certs["Omen"] + "# edited\n"
+			if tc.hasOriginals {
+				h.write(webKeyPath, keys["original"], 0o600)
+				h.write(certPath, certs["original"], 0o644)
 			}
+			if tc.isSealed {
+				omens = withSealedKey(omens)
+			}
+			must.OK(t, h.renew(omens))
+			if tc.siteKey != "" {
+				h.replace(webKeyPath, keys[tc.siteKey])
+			}
+			if tc.siteCert != "" {
+				h.replace(certPath, certs[tc.siteCert])
+			}
+
 			h.mustUninstall(omens)
-			h.checkContent(webKeyPath, string(want.Key))
-			h.checkContent(certPath, string(want.Chain))
+			h.checkExists(webKeyPath, tc.wantKey != "")
+			if tc.wantKey != "" {
+				h.checkContent(webKeyPath, keys[tc.wantKey])
+			}
+			h.checkContent(certPath, certs[tc.wantCert])
+			h.checkExists(caPath, tc.wantCert != "original")
+			if got := slices.Contains(h.copies(), keys[tc.siteKey]+certs[tc.siteCert]); got != tc.wantCopy {
+				t.Errorf("the site's file has a copy: %t, want %t", got, tc.wantCopy)
+			}
 		})
 	}
 }
