@@ -49,7 +49,9 @@ func (r *renewal) attestAndLogIn(role string, ticket *TicketFile) func(context.C
 			r.agent.recordLoginKeyState(ctx, r.session)
 		}
 		r.tpmID = r.prover.TPMID()
-		step.ErrorOf(err).TPMID = r.tpmID
+		if stepErr, ok := errors.AsType[*step.Error](err); ok {
+			stepErr.TPMID = r.tpmID // hints show the ID to the operator
+		}
 		return err
 	}
 }

@@ -70,9 +70,8 @@ func TestLoginRetriesOncePerRule(t *testing.T) {
 		if errors.As(err, &baoErr) != (tc.rule != "") || baoErr != nil && baoErr.Rule != tc.rule || len(s.logins) != tc.logins {
 			t.Errorf("%v: %v after %d logins", tc.script, err, len(s.logins))
 		}
-		var stepErr *StepError
-		if errors.As(err, &stepErr) && stepErr.TPMID.Check() != nil {
-			t.Errorf("%v: the error has the TPM ID %q", tc.script, stepErr.TPMID)
+		if id := step.ErrorOf(err).TPMID; (id.Check() == nil) != (tc.rule != "") {
+			t.Errorf("%v: the error %v has the TPM ID %q", tc.script, err, id)
 		}
 	}
 }
