@@ -40,9 +40,15 @@ func (a *applier) checkNoNewViolation(bao *openbao.Client, d *planner.HostDiff, 
 		name = oldName
 	}
 	current := bao.KeylimeRecord(name).OpenViolation()
+	if err := bao.Err(); err != nil {
+		return err
+	}
+	if current == nil {
+		return nil
+	}
 	shown := a.confirmedKeylime.Record(oldName).OpenViolation()
-	if current == nil || shown != nil && current.At.Equal(shown.At) {
-		return bao.Err()
+	if shown != nil && current.At.Equal(shown.At) {
+		return nil
 	}
 	return errhint.Errorf("review the violation with: "+termsafe.Command("omen", "host", name), "Keylime has reported a violation after the plan was made, so it was not cleared")
 }
