@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -394,6 +395,8 @@ func TestExitedServiceFailsVerificationUnlessAlreadyDown(t *testing.T) {
 func TestOnlyNewProbeFailureIsRegression(t *testing.T) {
 	running := service.Status{Activity: service.Running}
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	expired := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(-time.Hour)}
+	valid := &x509.Certificate{SerialNumber: big.NewInt(2), NotAfter: time.Now().Add(time.Hour)}
 	for name, tc := range map[string]struct {
 		before                  serviceObservation
 		err                     error
@@ -407,6 +410,10 @@ func TestOnlyNewProbeFailureIsRegression(t *testing.T) {
 		"never listened":         {serviceObservation{status: running, portClosed: true}, refused, false, false},
 		"handshake broke":        {serviceObservation{leaf: &x509.Certificate{}}, io.EOF, false, true},
 		"handshake never worked": {serviceObservation{}, io.EOF, false, false},
+
+		"keeps a valid certificate":         {serviceObservation{leaf: valid}, &probe.WrongLeafError{Served: probe.Serial(valid)}, true, true},
+		"keeps an expired certificate":      {serviceObservation{leaf: expired}, &probe.WrongLeafError{Served: probe.Serial(expired)}, true, false},
+		"expired, then a third certificate": {serviceObservation{leaf: expired}, &probe.WrongLeafError{Served: probe.Serial(valid)}, true, true},
 	} {
 		if got := tc.before.isRegression(tc.err, tc.readsManagedFiles); got != tc.want {
 			t.Errorf("%s: got %t, want %t", name, got, tc.want)
