@@ -56,7 +56,7 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33, "notes": ["herd: kept", "plan: outdated"]}`), 0o644))
-	selected, err := selectGroups("verification,single,raft3,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,cost,fleet")
+	selected, err := selectGroups("verification,single,raft3,renewal,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,cost,fleet")
 	if err == nil {
 		err = b.loadPreviousResults(selected)
 	}
@@ -101,6 +101,15 @@ func TestMissedTargetIsAnError(t *testing.T) {
 		b := &bench{metrics: map[string]float64{"login_over_null_single_c1": value}}
 		if err := b.checkTargets(); (err != nil) != wantErr {
 			t.Errorf("%g: got error %v", value, err)
+		}
+	}
+}
+
+func TestRenewalIsJudgedAgainstNullPlugin(t *testing.T) {
+	for overNull, wantErr := range map[float64]bool{0.85: false, 0.84: true} {
+		b := &bench{metrics: map[string]float64{"renewal_over_null_raft3_c16": overNull, "renewal_over_approle_issue_raft3_c16": 1}}
+		if err := b.checkTargets(); (err != nil) != wantErr {
+			t.Errorf("%g: got error %v", overNull, err)
 		}
 	}
 }

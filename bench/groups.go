@@ -48,6 +48,9 @@ var groups = []group{
 	{name: "raft3", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasureRaftCluster(ctx, b.loginOptions())
 	}},
+	{name: "renewal", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return logins.MeasureRenewalOverNull(ctx, b.loginOptions())
+	}},
 	{name: "plan", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return logins.MeasurePlan(ctx, b.loginOptions(), b.fullOrShort(1000, 100))
 	}},

@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"fmt"
 
 	"funlab.casa/omen/bench/load"
@@ -18,6 +19,35 @@ import (
 // certsPerRenewal is the number of certificates in one renewal. A Keylime host has a server
 // certificate and a client certificate.
 const certsPerRenewal = 2
+
+// MeasureRenewalOverNull compares complete renewals through the tpm method with the same renewals through the
+// null plugin, on the leader of a three-node cluster. Unlike a ratio to AppRole, this ratio changes only if the
+// tpm method's own cost does.
+func MeasureRenewalOverNull(ctx context.Context, o Options) (metrics map[string]float64, err error) {
+	s, err := startServer(ctx, 3, o)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	hosts, _, err := s.tpmAndNullMethods(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.setUpPKI(ctx, hosts); err != nil {
+		return nil, err
+	}
+	methods, err := s.signRenewalMethods("stored", []string{s.leader.Address}, hosts)
+	if err != nil {
+		return nil, err
+	}
+	plan := load.Plan{Clients: Concurrency, Rounds: o.NullRounds, Slice: nullSlice}
+	rates, err := plan.Compare(ctx, methods)
+	if err != nil {
+		return nil, err
+	}
+	o.Logf("raft3 c%d: renewal by tpm %.0f/s, over null: %s", Concurrency, load.Median(rates["tpm"]), load.DescribeRatio(rates["tpm"], rates["null"]))
+	return map[string]float64{"renewal_over_null_raft3_c16": load.MedianRatio(rates["tpm"], rates["null"])}, nil
+}
 
 // measureRenewals compares complete renewals with a baseline of an AppRole login followed by
 // pki/issue. The baseline runs with both service tokens and batch tokens.
@@ -41,14 +71,11 @@ func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metri
 		if err != nil {
 			return err
 		}
-		methods := []load.Method{approle, batch}
-		for _, pluginName := range []string{"tpm", "null"} {
-			method, err := s.signRenewalMethod(pluginName, row.role, row.nodes, f)
-			if err != nil {
-				return err
-			}
-			methods = append(methods, method)
+		plugins, err := s.signRenewalMethods(row.role, row.nodes, f)
+		if err != nil {
+			return err
 		}
+		methods := append([]load.Method{approle, batch}, plugins...)
 		plan := load.Plan{Clients: Concurrency, Rounds: o.Rounds, Slice: o.Slice}
 		rates, err := plan.Compare(ctx, methods)
 		if err != nil {
@@ -104,6 +131,18 @@ func (s *server) newClients(nodes []string) []*load.Client {
 		clients[i] = load.NewClient(nodes[i%len(nodes)], s.roots, nil)
 	}
 	return clients
+}
+
+// signRenewalMethods returns the renewal methods of the TPM plugin and of the null plugin, in that order.
+func (s *server) signRenewalMethods(role string, nodes []string, f *fleet) (methods []load.Method, err error) {
+	for _, pluginName := range []string{"tpm", "null"} {
+		method, err := s.signRenewalMethod(pluginName, role, nodes, f)
+		if err != nil {
+			return nil, err
+		}
+		methods = append(methods, method)
+	}
+	return methods, nil
 }
 
 // signRenewalMethod returns a method that renews like omen-agent: it logs in with the TPM and sends

@@ -11,6 +11,10 @@ import (
 	"funlab.casa/omen/bench/proof"
 )
 
+// renewalPairs is the minimum number of pairs for the renewal's ratio, also in a short run. That ratio is within
+// a few percent of its target, so a median of fewer pairs can miss the target by chance.
+const renewalPairs = 1001
+
 // Measure returns all metrics of this package. Each ratio is the median over at least the given
 // number of pairs.
 func Measure(ctx context.Context, pairs int) (metrics map[string]float64, err error) {
@@ -81,8 +85,7 @@ func measureRenewal(ctx context.Context, m *proof.Machine, pairs int, metrics ma
 	if err != nil {
 		return err
 	}
-	// This ratio is within a few percent of its target, and the median of 31 pairs varies by as much.
-	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(15*pairs, func() error { return omenRenewal(p) }, baseline)
+	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(max(pairs, renewalPairs), func() error { return omenRenewal(p) }, baseline)
 	if err != nil {
 		return err
 	}
