@@ -84,7 +84,7 @@ func (r *renewal) runLoginExchange(ctx context.Context, attempt *loginAttempt) e
 	r.stopwatch.begin(StepChallenge)
 	challenge, node, err := r.agent.bao.Challenge(ctx, *request)
 	if err != nil {
-		return step.Wrap(StepChallenge, "", err)
+		return step.Wrap(StepChallenge, "", withEKExpiry(err, request))
 	}
 	r.stopwatch.begin(StepTPM)
 	login, err := r.prover.Login(ctx, attempt.claimFor(node, r.orders), challenge)
