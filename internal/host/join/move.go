@@ -19,7 +19,7 @@ func (j *Join) warnAboutMove(h *hostState, next *joindoc.Document) {
 		"from", history.document.DescribeFleet(), "to", next.DescribeFleet())
 }
 
-// isOtherServer reports whether the host has joined another OpenBao than that of next. A host follows a CA
+// isOtherServer reports whether the host has joined a different OpenBao from that of next. A host follows a CA
 // rotation without joining again, so its current roots count too.
 func (history rootHistory) isOtherServer(next *joindoc.Document) bool {
 	if history.document == nil || joindoc.SameServer(history.document, next) {

@@ -105,7 +105,7 @@ func (h *hostState) retiredRootHint(history rootHistory, next *joindoc.Document,
 		return "if OpenBao was restored from a snapshot, or another fleet has taken this host, check that the key of each retired root is safe. Then " +
 			action + strings.Join(fingerprints, " --trust-root ")
 	}
-	withdrawn, _ := trust.ListenerHistory(h.dir.joinDirPath()) //nolint:errcheck // checkListenerCAs reports the error once the roots are named
+	withdrawn, _ := trust.ListenerHistory(h.dir.joinDirPath()) // checkListenerCAs reports the error once the roots are named
 	for _, fingerprint := range x509util.Fingerprints(x509util.Subtract(next.ServerCAs(), history.listenerCAs)) {
 		if slices.Contains(withdrawn, fingerprint) {
 			fingerprints = lists.Union(fingerprints, fingerprint)

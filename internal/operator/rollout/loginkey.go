@@ -55,7 +55,7 @@ func (a *applier) tryLoginKey(bao *openbao.Client, d *planner.HostDiff, r *Resul
 			continue
 		}
 		// If the document cannot be read, the key is still more important than this check.
-		text, _ := a.Runner.JoinedDocument(bao.Context(), a.Fleet.Find(d.Host)) //nolint:errcheck // see above
+		text, _ := a.Runner.JoinedDocument(bao.Context(), a.Fleet.Find(d.Host))
 		if from := a.otherFleet(text); from != "" {
 			r.Notes = append(r.Notes, "cannot record the login key: the host belongs to "+from)
 			continue
