@@ -186,6 +186,14 @@ func (e *testEnv) expect(command string, code int, texts ...string) string {
 	return output
 }
 
+// wantRenewal checks that the host renews, and that "omen status" then exits with 0.
+func (e *testEnv) wantRenewal() {
+	e.t.Helper()
+	e.mustRun("omen ca --pem >current-roots.pem")
+	must.OK(e.t, e.renew("current-roots.pem"))
+	e.expect("omen status", 0)
+}
+
 // waitTimeout limits every wait for a change in OpenBao or on the host.
 const waitTimeout = 5 * time.Minute
 

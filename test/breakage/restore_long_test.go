@@ -18,14 +18,6 @@ import (
 
 func (e *testEnv) mustRunOnWeb(command string) { must.OK(e.t, e.exitError(e.runOnWeb(command))) }
 
-// wantRenewal checks that the host renews, and that "omen status" then exits with 0.
-func (e *testEnv) wantRenewal() {
-	e.t.Helper()
-	e.mustRun("omen ca --pem >current-roots.pem")
-	must.OK(e.t, e.renew("current-roots.pem"))
-	e.expect("omen status", 0)
-}
-
 // replaceCAs runs all stages of "omen ca replace". It revokes the old certificates instead of
 // waiting for them to expire.
 func (e *testEnv) replaceCAs() {
