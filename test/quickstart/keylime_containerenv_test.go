@@ -94,7 +94,8 @@ func buildKeylimeImage(t *testing.T, tools testnet.Tools) string {
 	root := filepath.Join(dir, "root")
 	archive := filepath.Join(dir, "image.tar")
 	must.OK(t, debian.Root(root).Unpack(t.Context(), tools.Module, "debian-root.tar"))
-	nstest.Run(t, "sh", "-ec", `cp -a --parents "$1" "$0"
+	nstest.Run(t, "sh", "-ec", `mkdir -p "$0$1"
+		cp -a "$1/." "$0$1"
 		ln -s "$1"/bin/keylime* "$0/usr/bin/"
 		install -D -m 0600 -t "$0/etc/keylime" "$1"/share/keylime/*.conf
 		tar -C "$0" -cf "$2" .
