@@ -126,14 +126,17 @@ func isName(text string) bool {
 }
 
 // readPlainList parses a list with one host name per line, and comments. It returns nil for any other text.
+// After a comment such as "# host", the text is known to be such a list, so an invalid name only skips its line.
 func readPlainList(text string) *sheet {
 	s := &sheet{headers: []string{"host"}}
+	isHostList := false
 	for i, line := range strings.Split(text, "\n") {
 		name := withoutComment(line)
 		if name == "" {
+			isHostList = isHostList || countKnownColumns([]string{line}) > 0
 			continue
 		}
-		if !isName(name) {
+		if !isName(name) && !isHostList {
 			return nil
 		}
 		s.rows = append(s.rows, newRow(i+1, []string{name}))

@@ -190,6 +190,13 @@ func TestPlainListOfHosts(t *testing.T) {
 	}
 }
 
+func TestListBelowCommentSkipsOnlyInvalidName(t *testing.T) {
+	inv := must.Get(FromList("list", []byte("web1\n# host\nweb2\nweb 3!\n"), Defaults{}))(t)
+	if len(inv.Hosts) != 2 || inv.Skipped != 1 {
+		t.Errorf("imported %d hosts and skipped %d lines, want 2 and 1", len(inv.Hosts), inv.Skipped)
+	}
+}
+
 func TestListDropsNothingSilently(t *testing.T) {
 	for name, tc := range map[string]struct{ text, wantHosts, wantNote string }{
 		"comment like a heading":      {text: "# Physical\nweb1\nweb2\n# VM\nweb3\n", wantHosts: "web1 web2 web3"},
