@@ -111,6 +111,7 @@ func (s *containerSite) takeOverComposeSite() {
 	s.follow(migrationGuide, "Describe your hosts")
 	s.mustRun(`sed -i 's/^attest .*/attest = "base"/; /^tenant/a auto_quarantine = true' fleet.toml`)
 	s.follow("docs/keylime-containers.md#hand-the-servers-to-omen")
+	s.waitForAttestations(s.uuid) // the verifier loads a changed policy after one quote
 	s.node.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
 	s.node.measureInstalled("/usr/bin/omen-agent")
 
@@ -148,10 +149,10 @@ func (s *containerSite) rotateCA() {
 	before := s.servedSerials()
 	oldRoot := s.mustRun("omen ca --pem")
 	s.expect(10, "omen ca replace --yes")
-	s.mustRun("omen renew bao node1")
+	s.renewServerThenNode()
 	s.mustRun("for mount in pki_int pki_keylime_clients; do bao list $mount/certs | grep : >$mount.serials; done")
 	s.expect(10, "omen ca replace --yes", "The new CAs are issuing")
-	s.mustRun("omen renew bao node1")
+	s.renewServerThenNode()
 	s.waitForAttestations(s.uuid)
 	s.mustRun(`for mount in pki_int pki_keylime_clients; do for serial in $(cat $mount.serials); do
 		bao read -field=certificate $mount/cert/$serial | openssl x509 -noout -text | grep -q CA:TRUE || bao write $mount/revoke serial_number=$serial || exit
@@ -160,7 +161,14 @@ func (s *containerSite) rotateCA() {
 	if strings.Contains(s.mustRun("omen ca --pem"), oldRoot) {
 		s.t.Error("the fleet still has the old root")
 	}
+	s.renewServerThenNode() // otherwise each host drops the old root at a time of its own
 	s.wantNewCertificates(before)
+}
+
+// renewServerThenNode keeps the two restarts apart, because the Python agent exits if the registrar is down.
+func (s *containerSite) renewServerThenNode() {
+	s.mustRun("omen renew bao")
+	s.mustRun("omen renew node1")
 }
 
 // replaceRuntimePolicy checks that "omen runtime-policy" works with keylime-policy in a container.
