@@ -153,7 +153,7 @@ func (s *Process) portConflictError(p process) error {
 }
 
 // containerHint returns the hint for a port that a container holds. Keylime's profiles refuse reload,
-// so they need another remedy than other services.
+// so their hints must not suggest it.
 func containerHint(program string) string {
 	switch program {
 	case "keylime_verifier", "keylime_registrar":

@@ -150,7 +150,7 @@ func (s *containerSite) renew() {
 	s.wantNewCertificates(before)
 }
 
-// rebootWithSealedKeys shuts the server down and boots it. The TPM alone must restore the keys, because
+// rebootWithSealedKeys shuts the server down and boots it. The keys must come from the TPM, because
 // OpenBao stays sealed until attestation has resumed.
 func (s *containerSite) rebootWithSealedKeys() {
 	s.t.Helper()
