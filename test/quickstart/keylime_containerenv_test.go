@@ -83,6 +83,10 @@ func newContainerSite(t *testing.T, engine string) *containerSite {
 	script := &scriptSite{keylimeEnv: s.keylimeEnv}
 	script.addAgentHost()
 	s.node = script.node
+	// The Rust agent retries its registration, but the Python agent exits while the registrar restarts.
+	// Keylime's unit would then leave it down for two minutes.
+	s.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/retry.conf", "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=100ms\n")
+	s.node.mustRun("systemctl daemon-reload")
 	return s
 }
 
