@@ -71,7 +71,7 @@ func (s pushServer) waitForRegistration(ctx context.Context, t *testing.T) {
 	}))
 }
 
-// TestPushAgentVerdicts checks, for each supported release of the verifier, that "omen-agent
+// TestPushAgentVerdicts checks, for each 7.14 release of the verifier, that "omen-agent
 // verify" reports a real push agent as attested, timed out and failed.
 func TestPushAgentVerdicts(t *testing.T) {
 	for _, release := range keylimeReleases() {
@@ -98,7 +98,7 @@ func TestPushAgentVerdicts(t *testing.T) {
 			must.OK(t, h.agent.Start(ctx))
 			s.waitForVerdict(ctx, t, probe.VerdictAttested)
 
-			recoverFromViolation(ctx, t, s, h)
+			recoverFromViolation(ctx, t, s, h, release)
 		})
 	}
 }
@@ -107,13 +107,18 @@ const pushPolicyFile = "/run/policy.json"
 
 // recoverFromViolation makes the Keylime agent violate its runtime policy, and then recovers by
 // following the hint of "omen-agent verify".
-func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pushHost) {
+func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pushHost, release string) {
 	t.Log("violating its policy")
 	must.OK(t, h.agent.Measure("/tmp/miner"))
 	s.waitForVerdict(ctx, t, probe.VerdictFailed)
 
 	t.Log("failed, then stopped")
 	must.OK(t, h.agent.Stop(ctx))
+	// These releases keep database objects from one request to the next, so they sometimes return a
+	// failed attestation as still pending. The renewal restarts the verifier, which discards them.
+	if release == "7.14.0" || release == "7.14.1" {
+		renew(ctx, t, s.Host, 0)
+	}
 	const update = "keylime_tenant -c update --push-model --uuid " + testnet.AgentUUID
 	checkAgentOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)
 
