@@ -9,14 +9,18 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
@@ -80,5 +84,40 @@ func TestDownloadedCertificateMustMatchTPMAndVendor(t *testing.T) {
 		s.Set("auth/tpm/config", tc.config)
 		err := verifyDownloadedEKCert(s.Client, tpm.EKCertificate, &remote.Identity{TPM: tc.id})
 		baostub.CheckText(t, fmt.Sprint(err), tc.want, tc.unwanted)
+	}
+}
+
+func TestEKRefusalHintsDependOnExpiry(t *testing.T) {
+	const hostHint = "the host's own hint"
+	root := must.Get(attacker.NewVendor(attacker.P256))(t)
+	otherRoot := must.Get(attacker.NewVendor(attacker.P256))(t)
+	expiredCA := must.Get(root.Intermediate(attacker.P256, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }))(t)
+	s := baostub.Start(t)
+	s.Set("auth/tpm/config", openbao.Fields{
+		"firmware_roots":   x509util.EncodePEM(root.Certificate),
+		"ek_intermediates": x509util.EncodePEM(expiredCA.Certificate),
+	})
+	for name, tc := range map[string]struct {
+		issuer           *attacker.Vendor
+		wantJoinHint     string
+		suggestsAddingCA bool
+	}{
+		"expired CA": {issuer: expiredCA, wantJoinHint: ekexpiry.Hint},
+		"unknown CA": {issuer: otherRoot, wantJoinHint: hostHint, suggestsAddingCA: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			identity := &remote.Identity{EKCertificate: must.Get(attacker.NewTPM(tc.issuer, attacker.P256))(t).EKCertificate}
+
+			err := verifyDownloadedEKCert(s.Client, identity.EKCertificate, identity)
+			if err == nil || strings.Contains(errhint.Of(err), "ek_intermediates") != tc.suggestsAddingCA {
+				t.Errorf("after a download: got %v, with the hint %q", err, errhint.Of(err))
+			}
+
+			err = errhint.Errorf(hostHint, "%w", &remote.Error{Message: "refused: " + string(attest.RuleEKCertificate)})
+			explainEKRefusal(s.Client, identity, err)
+			if hint := errhint.Of(err); hint != tc.wantJoinHint {
+				t.Errorf("after a join: got the hint %q, want %q", hint, tc.wantJoinHint)
+			}
+		})
 	}
 }
