@@ -150,13 +150,15 @@ func TestConflictingSettingDoesNotBlockRenewal(t *testing.T) {
 
 func TestHintNamesDefaultRegistrarAddress(t *testing.T) {
 	t.Parallel()
-	h := newAttestedHost(t, `registrar_ip = "127.0.0.1"`)
+	// On 127.0.0.1, another test's server could have the registrar's port.
+	const unusedLoopbackIP = "127.0.0.19"
+	h := newAttestedHost(t, `registrar_ip = "`+unusedLoopbackIP+`"`)
 	h.installer.Attestation = keylime.Attestation{}
 	h.startPlainAgent(recentAgentVersionJSON)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	_, err := h.installer.Install(ctx, []Item{h.agentItem("0.2.9")})
-	if hint := errhint.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is 127.0.0.1") {
+	if hint := errhint.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is "+unusedLoopbackIP+", which is this host") {
 		t.Errorf("got %v, with the hint %q", err, hint)
 	}
 }
