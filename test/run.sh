@@ -3,9 +3,9 @@
 #
 # Usage: run.sh [race]
 #
-# Runs the Go tests, except for the packages in test/whole.txt. With the argument race, it runs the
-# race detector over the packages whose product code is concurrent. The last line is
-# "N passed, N failed".
+# Runs the Go tests of all three modules, except for the packages in test/whole.txt and the slow tests
+# of tools. With the argument race, it runs the race detector over the packages whose product code is
+# concurrent. The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -37,8 +37,20 @@ run_tests() {
 	xargs go test -vet=off -json -count=1 -p 6 -timeout 45m "$@"
 }
 
+# These tests build whole releases or govulncheck, so only the part tools of make test-long runs them.
+slow_tools_tests='^(TestPackages|TestRelease|TestReleasedPluginBinaryIsKept|TestVulncheck)$'
+
+# test_all_modules continues after a failure, so that one run reports every failure.
+test_all_modules() {
+	local status=0
+	packages | run_tests || status=1
+	(cd tools && echo ./... | run_tests -skip "$slow_tools_tests") || status=1
+	(cd bench && echo ./... | run_tests) || status=1
+	return "$status"
+}
+
 if [[ ${1-} == race ]]; then
 	packages | grep -xFf <(concurrent_packages) | CGO_ENABLED=1 run_tests -race -exec "env CGO_ENABLED=0"
 else
-	packages | run_tests
+	test_all_modules
 fi | tee ".cache/test${1:+-$1}.json" | go run ./test/cmd/testsummary

@@ -33,8 +33,14 @@ check_go() {
 # download_modules fills Go's module cache, because tests build programs in namespaces that have no
 # network. A build in a workspace reads go.mod files that an ordinary build never downloads.
 download_modules() {
+    local module
     (cd "$checkout" && "${GO:-go}" mod download) ||
         die "cannot download the Go modules" "check the network, then run: go mod download"
+    # Listing downloads only what the tests import, and not the linter's many modules.
+    for module in tools bench; do
+        "${GO:-go}" -C "$checkout/$module" list -deps -test ./... >/dev/null ||
+            die "cannot download the Go modules of $module" "check the network, then run the same command again"
+    done
 }
 
 main() {
