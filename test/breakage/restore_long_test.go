@@ -49,14 +49,15 @@ func TestSnapshotRestoreIsDetected(t *testing.T) {
 	e.mustRun("bao operator raft snapshot save nightly.snap")
 	snapshot, err := e.network.Bao.Host.ReadFile(testnet.OperatorHome + "/nightly.snap")
 	must.OK(t, err)
-	daemon, err := e.web.StartDaemon(t.Context())
-	must.OK(t, err)
-	// Retry, because the daemon may hold the installation lock.
-	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error { return e.exitError(e.runOnWeb("omen-agent renew")) })
+	e.mustRunOnWeb("omen-agent renew")
 	e.mustRunOnWeb("omen-agent report")
 	e.mustRun("omen quarantine web")
 	e.restoreSnapshot(snapshot)
 
+	// Start the daemon only now. Its first check-in comes at a random time within two minutes, and
+	// the next comes only after the test's deadline.
+	daemon, err := e.web.StartDaemon(t.Context())
+	must.OK(t, err)
 	wait.ForSuccess(e.t, waitTimeout, func(context.Context) error {
 		if !strings.Contains(e.status().output, "has no record of the certificate") {
 			e.waitForNextSecond()
