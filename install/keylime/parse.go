@@ -46,11 +46,22 @@ func parseINI(text string) (sections, error) {
 	return s.values, s.err
 }
 
-// pythonLinePattern matches a line as Python reads it, terminated by "\n", "\r\n" or a single "\r".
-var pythonLinePattern = regexp.MustCompile(`[^\r\n]*(?:\r\n?|\n)|[^\r\n]+`)
-
-// splitLines splits text into lines, and keeps the line terminators.
-func splitLines(text string) []string { return pythonLinePattern.FindAllString(text, -1) }
+// splitLines splits text into lines as Python does, and keeps their terminators: "\n", "\r\n" or a single "\r".
+// It avoids a regular expression, because every renewal parses Keylime's long files several times.
+func splitLines(text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		for {
+			first, rest, _ := strings.Cut(line, "\r")
+			if rest == "" || rest == "\n" {
+				break
+			}
+			lines = append(lines, line[:len(first)+1])
+			line = rest
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
 
 // isSpace reports whether Python's str.strip treats r as white space.
 func isSpace(r rune) bool { return unicode.IsSpace(r) || r >= 0x1c && r <= 0x1f }
