@@ -150,8 +150,9 @@ var defaultSections = []section{
 		"Renewals through OpenBao",
 		"Rate of whole renewals ÷ rate of the same with another auth method. A renewal is a challenge, a login and two calls of pki/sign for P-256 keys that the host created beforehand. " +
 			"With AppRole it is a login and two calls of pki/issue for P-256. The TPM method returns batch tokens, so the rows with `batch` are the fair comparison with AppRole. " +
-			"AppRole's other rows use its default service tokens, each of which costs raft writes. The ratios to AppRole have no target, because they vary between runs even for the null plugin. Three nodes, 16 callers, alternating slices of one run.",
+			"AppRole's other rows use its default service tokens, each of which costs raft writes. The ratios to AppRole have no target, because they vary between runs even for the null plugin. Three nodes, 16 callers unless stated otherwise, alternating slices of one run.",
 		[]namedMetric{
+			{"renewal_over_null_raft3_c1", atLeast(0.85, "over the null plugin, with a single caller")},
 			{"renewal_over_null_raft3_c16", atLeast(0.85, "over the null plugin; certificates are stored, and all calls go to the leader")},
 			{"renewal_over_approle_batch_issue_raft3_c16", noTarget("over AppRole with batch tokens; certificates are stored, and all calls go to the leader")},
 			{"renewal_over_approle_issue_raft3_c16", noTarget("the same over AppRole with service tokens")},

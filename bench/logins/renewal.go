@@ -40,13 +40,18 @@ func MeasureRenewalOverNull(ctx context.Context, o Options) (metrics map[string]
 	if err != nil {
 		return nil, err
 	}
-	plan := load.Plan{Clients: Concurrency, Rounds: o.NullRounds, Slice: nullSlice}
-	rates, err := plan.Compare(ctx, methods)
-	if err != nil {
-		return nil, err
+	metrics = map[string]float64{}
+	// Many callers show extra CPU time, but hide part of a wait. A single caller shows all of it.
+	for _, clients := range []int{1, Concurrency} {
+		plan := load.Plan{Clients: clients, Rounds: o.NullRounds, Slice: nullSlice}
+		rates, err := plan.Compare(ctx, methods)
+		if err != nil {
+			return nil, err
+		}
+		o.Logf("raft3 c%d: renewal by tpm %.0f/s, over null: %s", clients, load.Median(rates["tpm"]), load.DescribeRatio(rates["tpm"], rates["null"]))
+		metrics[fmt.Sprintf("renewal_over_null_raft3_c%d", clients)] = load.MedianRatio(rates["tpm"], rates["null"])
 	}
-	o.Logf("raft3 c%d: renewal by tpm %.0f/s, over null: %s", Concurrency, load.Median(rates["tpm"]), load.DescribeRatio(rates["tpm"], rates["null"]))
-	return map[string]float64{"renewal_over_null_raft3_c16": load.MedianRatio(rates["tpm"], rates["null"])}, nil
+	return metrics, nil
 }
 
 // measureRenewals compares complete renewals with a baseline of an AppRole login followed by
