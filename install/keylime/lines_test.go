@@ -10,7 +10,7 @@ import (
 
 func TestSplitLinesFindsEveryTerminator(t *testing.T) {
 	pythonLinePattern := regexp.MustCompile(`[^\r\n]*(?:\r\n?|\n)|[^\r\n]+`)
-	// Compare all texts of up to six characters. The last character of the alphabet is invalid UTF-8.
+	// Compare every string of up to six bytes that consists of a letter, the terminators and invalid UTF-8.
 	var compare func(text string)
 	compare = func(text string) {
 		if got, want := splitLines(text), pythonLinePattern.FindAllString(text, -1); !slices.Equal(got, want) {
