@@ -106,10 +106,12 @@ func TestMissedTargetIsAnError(t *testing.T) {
 }
 
 func TestRenewalIsJudgedAgainstNullPlugin(t *testing.T) {
-	for overNull, wantErr := range map[float64]bool{0.85: false, 0.84: true} {
-		b := &bench{metrics: map[string]float64{"renewal_over_null_raft3_c16": overNull, "renewal_over_approle_issue_raft3_c16": 1}}
-		if err := b.checkTargets(); (err != nil) != wantErr {
-			t.Errorf("%g: got error %v", overNull, err)
+	for _, metric := range []string{"renewal_over_null_raft3_c1", "renewal_over_null_raft3_c16"} {
+		for overNull, wantErr := range map[float64]bool{0.85: false, 0.84: true} {
+			b := &bench{metrics: map[string]float64{metric: overNull, "renewal_over_approle_issue_raft3_c16": 1}}
+			if err := b.checkTargets(); (err != nil) != wantErr {
+				t.Errorf("%s = %g: got error %v", metric, overNull, err)
+			}
 		}
 	}
 }
