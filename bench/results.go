@@ -99,7 +99,8 @@ var sizingRows = []struct{ question, metric, format string }{
 }
 
 func (b *bench) writeSizingTable(out *strings.Builder) {
-	header := "\n## Sizing a server\n\nThe hosts are simulated, and share the machine with OpenBao. The sections below give the methods.\n\n| Measured | Result |\n|---|---|\n"
+	header := "\n## Sizing a server\n\nThe hosts are simulated, and share the machine with OpenBao. " +
+		"The check-ins were measured by `make bench`, and the other rows by `make bench-scale`. The sections below give the methods.\n\n| Measured | Result |\n|---|---|\n"
 	for _, row := range sizingRows {
 		if value, measured := b.metrics[row.metric]; measured {
 			fmt.Fprintf(out, "%s| %s | "+row.format+" |\n", header, row.question, formatValue(value))
@@ -119,7 +120,7 @@ func (b *bench) renderMarkdown() string {
 		out.WriteString("- `make bench-scale`, for the runs with 10,000 or more hosts: " + b.scaleMachine)
 	}
 	out.WriteString("\n`make bench-short` repeats a part of the measurements in minutes. " +
-		"Unless a section says otherwise, a ratio is the median of pairs taken in turn in one run. Times and sizes will differ on another machine. [results.json](results.json) has the raw observations.\n")
+		"Unless a section says otherwise, a ratio is the median of pairs taken in turn in one run. Times and sizes will differ on another machine, so compare them only within one run. [results.json](results.json) has the raw observations.\n")
 	if b.short {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
