@@ -88,6 +88,7 @@ func buildMinimalPackages(t *testing.T, key *signing.Key) string {
 // TestUnusableKeyIsRejectedBeforeCleanup checks that a key that cannot sign is rejected before the
 // packages of an earlier run are removed.
 func TestUnusableKeyIsRejectedBeforeCleanup(t *testing.T) {
+	t.Setenv("SOURCE_DATE_EPOCH", "86400") // an unpacked archive has no commit to take the time from
 	k, out := newTestKey(t, "ed25519", "two words"), t.TempDir()
 	oldPackage := filepath.Join(out, "omen_0.0.1-1_amd64.deb")
 	check(t, os.WriteFile(oldPackage, nil, 0o600))

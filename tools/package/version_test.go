@@ -26,6 +26,8 @@ func newRepository(t *testing.T) sourceTree {
 	copyFiles := exec.Command("cp", "--parents", "-t", s.dir, "Makefile", ".gitattributes", ".gitignore", "tools/version.sh", "internal/util/buildinfo/build.go")
 	copyFiles.Dir = repoRoot
 	check(t, copyFiles.Run())
+	// If the tests run in an unpacked archive, git has already replaced the script's placeholder.
+	s.shell(`sed -Ei "s/^archived='[0-9]+ [0-9a-f]+'/archived='\$Format:%ct %H\$'/" tools/version.sh`)
 	s.shell("git init -q")
 	return s
 }

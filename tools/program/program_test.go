@@ -4,6 +4,8 @@ package program
 
 import (
 	"bytes"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -11,12 +13,21 @@ import (
 
 // TestSourceDate checks that the date is that of the last commit unless an epoch is given.
 func TestSourceDate(t *testing.T) {
-	fromEpoch, err := SourceDate(t.Context(), "../..", "86400")
+	const committed = "2026-12-26T10:00:00Z"
+	clone := t.TempDir()
+	commit := exec.Command("sh", "-ec", "git init -q; git -c user.name=test -c user.email=test@example.test commit -q --allow-empty -m test")
+	commit.Dir = clone
+	commit.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + clone, "GIT_COMMITTER_DATE=" + committed}
+	if output, err := commit.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+
+	fromEpoch, err := SourceDate(t.Context(), clone, "86400")
 	if err != nil || fromEpoch.Format(time.RFC3339) != "1970-01-02T00:00:00Z" {
 		t.Errorf("given: %v, %v", fromEpoch, err)
 	}
-	fromCommit, err := SourceDate(t.Context(), "../..", "")
-	if err != nil || fromCommit.Year() < 2026 || fromCommit.After(time.Now()) {
+	fromCommit, err := SourceDate(t.Context(), clone, "")
+	if err != nil || fromCommit.Format(time.RFC3339) != committed {
 		t.Errorf("last commit: %v, %v", fromCommit, err)
 	}
 	if _, err := SourceDate(t.Context(), t.TempDir(), ""); err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
