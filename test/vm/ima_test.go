@@ -9,17 +9,18 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/testutil/debian"
+	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
+
+const shippedIMAPolicy = "/usr/share/omen-agent/ima/ima-policy"
 
 // imaInitScript runs a command as the VM's first process, and then starts systemd.
 const imaInitScript = `#!/bin/sh
@@ -35,18 +36,16 @@ ExecStart=/bin/sh -c '/bin/true; grep -q /bin/true /sys/kernel/security/ima/asci
 
 var imaResultPattern = regexp.MustCompile(`result: measuring|result: booted|Freezing execution`)
 
-func TestIMAHintNeverStopsBoot(t *testing.T) {
+func TestDocumentedIMAPolicyNeverStopsBoot(t *testing.T) {
 	// With this option, Debian's kernel demands a signed policy, as RHEL's does under Secure Boot.
 	const strict = "ima_policy=secure_boot"
-	checks := doctor.Checks()
-	check := checks[slices.IndexFunc(checks, func(c doctor.Check) bool { return c.Name == "keylime-ima" })]
-	_, hint, _ := strings.Cut(check.Hint, "\n")
+	install := documentedIMACommand(t)
 	for _, tc := range []struct {
 		name, kernelOption, command, want string
 	}{
-		{"ordinary kernel", "", hint, "result: measuring"},
-		{"strict kernel", strict, hint, "result: booted"},
-		{"strict kernel without the hint", strict, "cp -r /usr/share/omen-agent/ima /etc", "Freezing execution"},
+		{"ordinary kernel", "", install, "result: measuring"},
+		{"strict kernel", strict, install, "result: booted"},
+		{"strict kernel and the file that systemd loads", strict, "cp -r /usr/share/omen-agent/ima /etc", "Freezing execution"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			vm := startWithInit(t, fmt.Sprintf(imaInitScript, tc.command), tc.kernelOption)
@@ -63,6 +62,25 @@ func TestIMAHintNeverStopsBoot(t *testing.T) {
 	}
 }
 
+// documentedIMACommand returns the command with which the Keylime guide installs the IMA policy.
+func documentedIMACommand(t *testing.T) string {
+	t.Helper()
+	module := must.Get(testnet.FindTools())(t).Module
+	guide := must.Get(os.ReadFile(filepath.Join(module, "docs/keylime.md")))(t)
+	for _, block := range mdtest.ParseBlocks(string(guide)) {
+		if block.Lang != "console" {
+			continue
+		}
+		for _, exchange := range must.Get(mdtest.ParseExchanges(block.Text))(t) {
+			if strings.Contains(exchange.Command, shippedIMAPolicy) {
+				return exchange.Command
+			}
+		}
+	}
+	t.Fatalf("docs/keylime.md has no command that installs %s", shippedIMAPolicy)
+	return ""
+}
+
 // startWithInit starts a VM that has Omen's IMA policy in /usr/share, and the unit that loads it.
 // The script is the VM's first process.
 func startWithInit(t *testing.T, script, kernelOption string) *virtualMachine {
@@ -73,7 +91,7 @@ func startWithInit(t *testing.T, script, kernelOption string) *virtualMachine {
 	root := debian.Root(filepath.Join(dir, "root"))
 	must.OK(t, root.Unpack(ctx, module, "debian-vm.tar"))
 	policy := must.Get(os.ReadFile(filepath.Join(module, "dist/ima/ima-policy")))(t)
-	must.OK(t, root.WriteFile("/usr/share/omen-agent/ima/ima-policy", string(policy)))
+	must.OK(t, root.WriteFile(shippedIMAPolicy, string(policy)))
 	unit := must.Get(os.ReadFile(filepath.Join(module, "dist/systemd/omen-ima-policy.service")))(t)
 	must.OK(t, root.WriteFile("/etc/systemd/system/omen-ima-policy.service", string(unit)))
 	must.OK(t, root.Chroot(ctx, "systemctl", "add-wants", "sysinit.target", "omen-ima-policy.service"))
