@@ -156,6 +156,10 @@ func (f *fixture) replaceIntermediate(tb testing.TB, mutate func(*x509.Certifica
 
 func (f *fixture) verify(tb testing.TB) (*Issued, error) {
 	tb.Helper()
-	leaf := f.issuer.issue(tb, f.leaf, f.public)
-	return Verify(f.reply(pemText(leaf), f), f.request, f.key.SPKI(), f.anchors, now)
+	// The leaf stays unparsed, so that Verify also gets a certificate that crypto/x509 refuses.
+	der, err := x509.CreateCertificate(rand.Reader, f.leaf, f.issuer.cert, f.public, f.issuer.key)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return Verify(f.reply(pemText(&x509.Certificate{Raw: der}), f), f.request, f.key.SPKI(), f.anchors, now)
 }

@@ -137,7 +137,12 @@ func opaqueName(t types.Type) string {
 		return ""
 	}
 	if !inModule(named.Obj().Pkg()) {
-		return types.TypeString(named, (*types.Package).Name)
+		name := types.TypeString(named, (*types.Package).Name)
+		// Both types hold any JSON value. Since Go 1.27, the first is an alias of the second.
+		if name == "json.RawMessage" || name == "jsontext.Value" {
+			return "any"
+		}
+		return name
 	}
 	methods := types.NewMethodSet(types.NewPointer(named))
 	if methods.Lookup(nil, "MarshalText") != nil || methods.Lookup(nil, "UnmarshalText") != nil {
