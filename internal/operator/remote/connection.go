@@ -4,8 +4,11 @@ package remote
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -52,14 +55,39 @@ func hasRunningMaster(ctx context.Context, destination []string) bool {
 // and adds 17 bytes to it. The result must fit into 107 bytes.
 var socketParentPattern = regexp.MustCompile(`^/[\w/.-]{0,60}$`)
 
-// createPrivateDir creates a temporary directory with mode 0700, in $TMPDIR if possible.
+// createPrivateDir creates a temporary directory with mode 0700, in $TMPDIR if possible. It never uses
+// /tmp, because the container of Keylime's tenant mounts /tmp and runs as root. A control socket would
+// give that container a login on the host.
 func createPrivateDir() (string, error) {
-	if socketParentPattern.MatchString(os.TempDir()) {
-		if dir, err := os.MkdirTemp("", "omen-ssh-"); err == nil {
+	for _, parent := range []string{os.TempDir(), "/run", "/var/tmp", "/dev/shm"} {
+		if !socketParentPattern.MatchString(parent) || mayBeInTmp(parent) {
+			continue
+		}
+		if dir, err := os.MkdirTemp(parent, "omen-ssh-"); err == nil {
 			return dir, nil
 		}
 	}
-	return os.MkdirTemp("/tmp", "omen-ssh-")
+	return "", errors.New("no temporary directory outside /tmp is writable")
+}
+
+// mayBeInTmp reports whether dir is /tmp or below it, or cannot be examined. It compares files instead of
+// paths, because some systems make /var/tmp a symlink to /tmp, or a bind mount of it.
+func mayBeInTmp(dir string) bool {
+	tmp, err := os.Stat("/tmp")
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	dir, err = filepath.EvalSymlinks(dir)
+	if err != nil {
+		return true
+	}
+	for ; dir != "/"; dir = filepath.Dir(dir) {
+		info, err := os.Stat(dir)
+		if err != nil || os.SameFile(info, tmp) {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *connection) socket() string { return c.dir + "/socket" }
