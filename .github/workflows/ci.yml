@@ -37,9 +37,15 @@ jobs:
       - run: make lint
 
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        go: [go1.26.8, go1.27.3]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container: *debian
+    env:
+      GOTOOLCHAIN: ${{ matrix.go }}
     steps:
       - *checkout
       - run: make test
