@@ -77,7 +77,7 @@ prepare() {
 		test/setup/released-packages.sh ae121921 # Preview 2
 		test/setup/released-packages.sh 887f97e8 # Preview 4
 		test/setup/released-modules.sh e329787 # v0.2a
-		test/setup/debian-root.sh debian-{root,web}
+		test/setup/debian-root.sh debian-{root,web,containers}
 		;;
 	manual | install)
 		build_releases

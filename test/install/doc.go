@@ -7,4 +7,7 @@
 // The tests need root, and dnf and the Debian image from test/setup/debian-root.sh. Packages are
 // installed only into temporary file systems. Run the tests with "make test-long", or with "go test
 // -tags long ./test/install".
+//
+// agentimage_test.go is quick, and part of "make test". It tests the guards of the script that installs
+// the Keylime agent from its image.
 package install

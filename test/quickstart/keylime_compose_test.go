@@ -8,46 +8,45 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/internal/testutil/testca"
 )
 
-// runningComposeFile is a typical project that predates Omen. It has a bridge network with published
-// ports, Keylime's generated CA in a shared volume, and settings in variables.
+// runningComposeFile has the commonest shape among public projects. Its services have a prefix, published
+// ports and no restart policy. They mount their configuration from the project's directory.
 const runningComposeFile = `services:
-  verifier:
+  keylime-verifier:
     image: quay.io/keylime/keylime_verifier:v7.14.3
-    restart: unless-stopped
     ports: ["8881:8881"]
     environment:
-      KEYLIME_VERIFIER_IP: 0.0.0.0
-      KEYLIME_VERIFIER_REGISTRAR_IP: registrar
       KEYLIME_VERIFIER_TLS_DIR: generate
-    volumes:
+    volumes: &volumes
+      - ./config:/etc/keylime:ro
       - data:/var/lib/keylime
-  registrar:
+  keylime-registrar:
     image: quay.io/keylime/keylime_registrar:v7.14.3
-    restart: unless-stopped
-    depends_on: [verifier]
+    depends_on: [keylime-verifier]
     ports: ["8890:8890", "8891:8891"]
-    environment:
-      KEYLIME_REGISTRAR_IP: 0.0.0.0
-    volumes:
-      - data:/var/lib/keylime
-  tenant:
+    volumes: *volumes
+  keylime-tenant:
     image: quay.io/keylime/keylime_tenant:v7.14.3
     profiles: [tools]
-    network_mode: host
-    environment:
-      KEYLIME_TENANT_REQUIRE_EK_CERT: "False"
-    volumes:
-      - data:/var/lib/keylime
+    volumes: *volumes
 volumes:
   data:
 `
 
+// composeConfigScript creates the project's ./config, in which the components use container names.
+const composeConfigScript = `set -e
+cd ` + composeProject + `
+mkdir config
+tar -C config -xf /opt/image.tar --strip-components=3 ./etc/keylime
+sed -i -e 's/^ip = .*/ip = 0.0.0.0/' -e 's/^require_ek_cert = .*/require_ek_cert = False/' \
+	-e 's/^verifier_ip = .*/verifier_ip = keylime-verifier/' -e 's/^registrar_ip = .*/registrar_ip = keylime-registrar/' \
+	config/{verifier,registrar,tenant}.conf`
+
 const (
-	composeCommand = "docker compose --project-directory /srv/keylime "
-	migrationGuide = "docs/migrate.md#migrate-an-existing-keylime-deployment"
+	composeProject = "/opt/attestation"
+	composeCommand = "docker compose --project-directory " + composeProject + " "
 )
 
 // TestKeylimeUnderComposeIsTakenOver follows the containers page for a site that already attests a
@@ -55,11 +54,11 @@ const (
 func TestKeylimeUnderComposeIsTakenOver(t *testing.T) {
 	s := newContainerSite(t, "docker")
 	s.startComposeSite()
-	s.follow("docs/keylime-containers.md#prepare-the-project")
-	s.follow("docs/keylime-containers.md#install-the-units")
+	s.switchComposeSite()
 	s.checkComposeUnits()
 	s.takeOverComposeSite()
-	s.follow("docs/keylime-containers.md#run-keylimes-commands")
+	s.trustWebhookCA()
+	s.checkTenantScript()
 	s.renew()
 	s.rebootWithSealedKeys()
 	s.cutPowerBeforeUrgentRenewal()
@@ -75,56 +74,82 @@ func TestKeylimeUnderComposeIsTakenOver(t *testing.T) {
 // TestKeylimeUnderComposeStartsNew follows the containers page for a new project.
 func TestKeylimeUnderComposeStartsNew(t *testing.T) {
 	s := newContainerSite(t, "docker")
-	s.follow("docs/keylime-containers.md#use-docker-compose")
+	s.startNewDeployment("docs/keylime-containers.md#use-docker-compose")
 	s.attestNewSite()
 }
 
-// startComposeSite starts Keylime without Omen, and attests the node with the runtime policy "base".
+// startComposeSite starts Keylime without Omen, and attests the node.
 func (s *containerSite) startComposeSite() {
-	const tenant = composeCommand + "run --rm -T --volume /root/policy.json:/policy.json tenant "
-	s.WriteFile("/srv/keylime/compose.yaml", runningComposeFile)
-	s.WriteFile("/root/policy.json", runtimePolicy(s.t))
+	s.WriteFile(composeProject+"/docker-compose.yml", runningComposeFile)
+	s.mustRun(composeConfigScript)
+	s.mustRun(composeCommand + "up --detach keylime-verifier")
+	s.waitForSuccess("curl -sSk https://127.0.0.1:8881/version") // the registrar needs the verifier's CA
 	s.mustRun(composeCommand + "up --detach")
-	s.mustRun(`echo "DATA_VOLUME=$(docker volume inspect --format '{{.Mountpoint}}' keylime_data)" >>.profile`)
 	s.waitForServers()
+	s.attestWithoutOmen(composeCommand+"run --rm -T --volume /root/policy.json:/policy.json keylime-tenant", "/var/lib/docker/volumes/attestation_data/_data")
 
-	s.uuid = testnet.AgentUUID
-	s.mustRun("ssh node1 install -d -o keylime /var/lib/keylime/cv_ca && ssh node1 'cat >/var/lib/keylime/cv_ca/cacert.crt' <$DATA_VOLUME/cv_ca/cacert.crt")
-	s.node.configureManually("")
-	s.node.mustRun("sed -i /^uuid/d /etc/keylime/agent.conf.d/20-site.conf && systemctl enable --now keylime_agent.service")
-	s.node.waitForSuccess("ss -Hltn | grep -q :9002")
-	s.mustRun(tenant + "-c addruntimepolicy --runtime-policy-name base --runtime-policy /policy.json")
-	s.mustRun(tenant + "-c add -t " + hostAddress(s.node.name) + " --uuid " + s.uuid + " --runtime-policy-name base")
-	s.waitForAttestations(s.uuid)
+	s.values["PROJECT"] = composeProject
+	for _, component := range []string{"verifier", "registrar", "tenant"} {
+		s.values[strings.ToUpper(component)] = "attestation-keylime-" + component + "-1"
+		s.values[strings.ToUpper(component)+"_SERVICE"] = "keylime-" + component
+	}
+}
+
+// switchComposeSite follows the containers page. Its first attempt skips the copy of the configuration.
+func (s *containerSite) switchComposeSite() {
+	const switchGuide = "docs/keylime-containers.md#switch-to-the-compose-units"
+	s.mustRun("find " + composeProject + " -type f -exec sha256sum {} + >site.sha256")
+	if !dataMountPattern.MatchString(s.runChecks(composeProject)) {
+		s.t.Fatal("the first check does not show the site's volume")
+	}
+	s.installOmen()
+	s.follow(prepareSiteGuide, "Copy Omen's files")
+	s.follow("docs/keylime-containers.md#adapt-the-compose-files")
+	s.pasteWithoutConfiguration(switchGuide)
+	before := s.serverProcesses()
+	s.expect(1, "systemctl start "+serverUnits, "Assertion failed")
+	if s.serverProcesses() != before {
+		s.t.Fatal("without the configuration, the units have stopped a server")
+	}
+
+	s.follow(prepareSiteGuide, "Copy the configuration", "If the host has a user keylime")
+	// This site need not save its data, but the command must also work with Docker.
+	s.follow(prepareSiteGuide, "Save data that is in no volume")
+	s.mustRun("cd /var/lib/keylime-servers && grep -q /usr/bin/true cv_data.sqlite && grep -q " + s.uuid + " reg_data.sqlite && test -s cv_ca/cacert.crt")
+	s.follow(switchGuide)
+	s.expect(0, "sha256sum --check --quiet site.sha256")
 }
 
 // checkComposeUnits checks that a server exits by itself when its unit stops, and that the server
-// responds as soon as its unit has started. Omen probes a restarted server only once.
+// responds as soon as its unit has started. Omen probes a restarted server only once. Both servers must
+// also return after a restart of Docker, although the site had no restart policy.
 func (s *containerSite) checkComposeUnits() {
 	s.mustRun("systemctl stop keylime_registrar.service")
-	s.expect(0, "docker inspect --format '{{.State.Status}} {{.State.ExitCode}}' keylime-registrar-1", "^exited 0$")
+	s.expect(0, "docker inspect --format '{{.State.Status}} {{.State.ExitCode}}' "+s.values["REGISTRAR"], "^exited 0$")
 	s.expect(0, "systemctl start keylime_registrar.service && "+serversRespondCommand)
+
+	s.mustRun("systemctl restart docker.service")
+	s.waitForServers()
 }
 
 // takeOverComposeSite follows the migration guide. Its first attempt overlooks a TLS variable.
 func (s *containerSite) takeOverComposeSite() {
-	s.follow(migrationGuide, "Describe your hosts")
-	s.mustRun(`sed -i 's/^attest .*/attest = "base"/; /^tenant/a auto_quarantine = true' fleet.toml`)
-	s.follow("docs/keylime-containers.md#hand-the-servers-to-omen")
-	s.waitForAttestations(s.uuid) // the verifier loads a changed policy after one quote
-	s.node.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
-	s.node.measureInstalled("/usr/bin/omen-agent")
-
-	before := s.servedSerials()
+	s.prepareMigration(composeProject)
 	s.mustRun("omen init --yes --domain example.test --keylime --virtual-roots vendor.pem")
 	s.expect(0, "! omen apply --yes bao", "environment variable KEYLIME_VERIFIER_TLS_DIR: setting is overridden")
-	s.mustRun("sed -i /TLS_DIR/d /srv/keylime/compose.yaml")
+	s.mustRun("sed -i '/environment/d; /TLS_DIR/d' " + composeProject + "/docker-compose.yml")
 	s.follow("docs/keylime-containers.md#restart-or-stop-a-server")
 	s.waitForAttestations(s.uuid)
+	s.finishMigration()
+}
 
-	s.follow(migrationGuide, "Start from Keylime's generated CA")
-	s.wantNewCertificates(before)
-	s.expect(0, "omen host node1", `attested by Keylime \(policy "base"\), agent `+s.uuid[:8])
+// trustWebhookCA follows the migration guide's step for a webhook with a private CA.
+func (s *containerSite) trustWebhookCA() {
+	s.WriteFile("/etc/omen-agent/webhook-ca.pem", string(testca.New(s.t, "webhook").RootPEM))
+	s.follow(migrationGuide, "Trust the CA of a revocation webhook")
+	s.expect(0, "openssl verify -CAfile /etc/keylime/certs/ca.crt /etc/omen-agent/webhook-ca.pem")
+	s.waitForAttestations(s.uuid)
+	s.waitForNoProblems()
 }
 
 // cutPowerBeforeUrgentRenewal checks that a renewal at boot reaches the servers, although Docker has
@@ -188,7 +213,7 @@ func (s *containerSite) quarantineNode() {
 	s.node.violatePolicy()
 	s.waitForViolation(s.uuid)
 	s.waitForHostState(s.node, "quarantined")
-	s.expect(0, composeCommand+"logs verifier | grep 'not found in allowlist'", "/tmp/miner")
+	s.expect(0, composeCommand+"logs keylime-verifier | grep 'not found in allowlist'", "/tmp/miner")
 
 	s.node.powerOff()
 	s.node.powerOn()

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long
+//go:build long || keylimeagent
 
 package quickstart
 
@@ -22,8 +22,8 @@ import (
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
-// A test host is itself a container, with read-only cgroup controllers and no kernel keyring. These
-// files make both engines do without them.
+// A test host is itself a container, with read-only cgroup controllers, and no kernel keyring or nft.
+// These files make both engines do without them.
 const (
 	nestedRuntime = `#!/bin/bash
 for arg; do
@@ -33,7 +33,7 @@ done
 exec crun --cgroup-manager=disabled "${args[@]}"
 `
 	nestedDockerConfig  = `{"default-runtime": "nested", "runtimes": {"nested": {"path": "/usr/local/bin/nested-runtime"}}}`
-	nestedPodmanConfig  = "[containers]\nkeyring = false\ncgroups = \"disabled\"\ndefault_sysctls = []\ndefault_ulimits = []\n"
+	nestedPodmanConfig  = "[containers]\nkeyring = false\ncgroups = \"disabled\"\ndefault_sysctls = []\ndefault_ulimits = []\n[network]\nfirewall_driver = \"iptables\"\n"
 	nestedQuadletConfig = "[Container]\nCgroupsMode=disabled\n"
 )
 
@@ -44,42 +44,26 @@ for component in verifier registrar tenant; do
 	"$0" import --change "ENTRYPOINT [\"keylime_$component\"]" /opt/image.tar quay.io/keylime/keylime_$component:v7.14.3
 done`
 
-const serverUnits = "keylime_verifier.service keylime_registrar.service"
+const (
+	serverUnits    = "keylime_verifier.service keylime_registrar.service"
+	migrationGuide = "docs/migrate.md#migrate-an-existing-keylime-deployment"
+)
 
 // A containerSite has the host "bao", with OpenBao and a container engine but no Keylime, and a
 // node with a Keylime agent. The engine runs only inside that host.
 type containerSite struct {
 	*keylimeEnv
-	node keylimeNode
-	uuid string // of the node's Keylime agent, once it has registered
+	engine string // "docker" or "podman"
+	node   keylimeNode
+	uuid   string // of the node's Keylime agent, once it has registered
+	// values replace the placeholders of every page that the site follows.
+	values map[string]string
 }
 
-// newContainerSite boots both hosts. engine is "docker" or "podman".
+// newContainerSite boots both hosts. Neither has Omen's packages yet.
 func newContainerSite(t *testing.T, engine string) *containerSite {
 	t.Helper()
-	runtime.LockOSThread() // the containers are killed when this thread exits
-	tools := must.Get(testnet.FindTools())(t)
-	createBridge(t)
-	private, public := newSSHKeyPair(t)
-	server := startServerFromImage(t, tools, "debian-containers.tar", private, buildKeylimeImage(t, tools)+":/opt/image.tar")
-	s := &containerSite{keylimeEnv: &keylimeEnv{debianHost: server, tools: tools, sshKey: public}}
-	logOnFailure(server)
-	s.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(s.name)))
-	s.WriteFile("/usr/local/bin/nested-runtime", nestedRuntime)
-	s.WriteFile("/etc/docker/daemon.json", nestedDockerConfig)
-	s.WriteFile("/etc/containers/containers.conf", nestedPodmanConfig)
-	s.WriteFile("/etc/containers/systemd/container.d/nested.conf", nestedQuadletConfig)
-	s.mustRun("chmod +x /usr/local/bin/nested-runtime && systemctl enable openbao.service network.service && systemctl disable nginx.service")
-	if engine == "docker" {
-		s.mustRun("systemctl restart docker.service")
-	} else {
-		s.mustRun("systemctl disable --now docker.socket docker.service containerd.service")
-	}
-	s.mustRun("sh -c '" + importImagesScript + "' " + engine)
-	s.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb")
-	s.follow("docs/keylime-containers.md#install-omen")
-	s.pollFaster()
-
+	s := newContainerServer(t, engine)
 	script := &scriptSite{keylimeEnv: s.keylimeEnv}
 	script.addAgentHost()
 	s.node = script.node
@@ -88,6 +72,48 @@ func newContainerSite(t *testing.T, engine string) *containerSite {
 	s.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/retry.conf", "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=100ms\n")
 	s.node.mustRun("systemctl daemon-reload")
 	return s
+}
+
+// newContainerServer boots only the host "bao", and leaves the node to the caller.
+func newContainerServer(t *testing.T, engine string) *containerSite {
+	t.Helper()
+	runtime.LockOSThread() // the containers are killed when this thread exits
+	tools := must.Get(testnet.FindTools())(t)
+	createBridge(t)
+	private, public := newSSHKeyPair(t)
+	server := startServerFromImage(t, tools, "debian-containers.tar", private, buildKeylimeImage(t, tools)+":/opt/image.tar")
+	s := &containerSite{keylimeEnv: &keylimeEnv{debianHost: server, tools: tools, sshKey: public}, engine: engine}
+	s.values = map[string]string{"POLICY": "base", "docker": engine}
+	logOnFailure(server)
+	s.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(s.name)))
+	s.WriteFile("/root/policy.json", runtimePolicy(t))
+	s.mustRun("systemctl enable openbao.service network.service && systemctl disable nginx.service")
+	s.startEngine(engine)
+	s.mustRun("sh -c '" + importImagesScript + "' " + engine)
+	s.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb")
+	return s
+}
+
+// startEngine makes an engine usable on a host from debian-containers.tar.
+func (h *debianHost) startEngine(engine string) {
+	h.t.Helper()
+	h.WriteFile("/usr/local/bin/nested-runtime", nestedRuntime)
+	h.WriteFile("/etc/docker/daemon.json", nestedDockerConfig)
+	h.WriteFile("/etc/containers/containers.conf", nestedPodmanConfig)
+	h.WriteFile("/etc/containers/systemd/container.d/nested.conf", nestedQuadletConfig)
+	h.mustRun("chmod +x /usr/local/bin/nested-runtime && echo 'export PODMAN_IGNORE_CGROUPSV1_WARNING=1' >>.profile")
+	if engine == "docker" {
+		h.mustRun("systemctl restart docker.service")
+	} else {
+		// Docker has already started, and its firewall policy would drop connections to Podman's published ports.
+		h.mustRun("systemctl disable --now docker.socket docker.service containerd.service && iptables --policy FORWARD ACCEPT")
+	}
+}
+
+func (s *containerSite) installOmen() {
+	s.t.Helper()
+	s.follow("docs/keylime-containers.md#install-omen")
+	s.pollFaster()
 }
 
 // buildKeylimeImage returns the path of a root file system archive with Keylime's programs and stock
@@ -107,15 +133,11 @@ func buildKeylimeImage(t *testing.T, tools testnet.Tools) string {
 	return archive
 }
 
-// follow runs a section of the manual on the server.
+// follow runs a section of the manual.
 func (s *containerSite) follow(path string, sections ...string) {
 	s.t.Helper()
-	p := page{path: path, sections: sections, values: map[string]string{"POLICY": "base", "UUID": s.uuid}}
-	if s.node.debianHost == nil {
-		runPage(s.t, s.tools.Module, p, s.debianHost)
-		return
-	}
-	s.runPage(s.node, p)
+	s.values["UUID"] = s.uuid
+	s.runPage(s.node, page{path: path, sections: sections, values: s.values})
 }
 
 // waitForServers waits until both servers respond. A published port opens before its server does.
@@ -209,4 +231,17 @@ func (s *containerSite) attestNewSite() {
 	s.waitForAttestations(s.uuid)
 	s.expect(0, "omen-agent verify")
 	s.waitForNoProblems()
+}
+
+// hostAgentConfig is the configuration of a Keylime agent on the servers' own host.
+const hostAgentConfig = "[agent]\nuuid = \"hash_ek\"\nregistrar_ip = \"10.99.0.2\"\n"
+
+// startNewDeployment follows the containers page on a host that already has files in /etc/keylime.
+func (s *containerSite) startNewDeployment(link string) {
+	s.t.Helper()
+	s.WriteFile("/etc/keylime/agent.conf", hostAgentConfig)
+	s.mustRun("{ tar -xOf /opt/image.tar ./etc/keylime/logging.conf; echo '# edited'; } >/etc/keylime/logging.conf && sha256sum /etc/keylime/* >site.sha256")
+	s.installOmen()
+	s.follow(link)
+	s.expect(0, "sha256sum --check --quiet site.sha256")
 }

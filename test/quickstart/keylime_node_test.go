@@ -25,6 +25,9 @@ import (
 // imaList replaces the kernel's measurement list, which a container shares with its host.
 const imaList = "/var/lib/ima/ascii_runtime_measurements"
 
+// imaListConfig makes a Keylime agent read imaList.
+const imaListConfig = "[agent]\nima_ml_path = \"" + imaList + "\"\n"
+
 // bootFiles are measured at every boot. The runtime policy allows only these.
 var bootFiles = []string{"boot_aggregate", "/usr/bin/true"}
 
@@ -72,16 +75,24 @@ func (e *keylimeEnv) bootNode(name string, binds ...string) keylimeNode {
 	root := n.RootFS()
 	must.OK(t, root.InstallKeylime(e.tools.Venv))
 	must.OK(t, root.PrepareRustAgents())
+	n.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", imaListConfig)
+	e.startNode(n)
+	return n
+}
+
+// startNode gives a prepared node its TPM's resource manager, its address and the operator's key, and boots it.
+func (e *keylimeEnv) startNode(n keylimeNode) {
+	t := e.t
+	t.Helper()
+	root := n.RootFS()
 	must.OK(t, root.InstallResourceManager(t.Context(), nspawn.TPMSocket(n.tpm)))
 	n.useResourceManager()
-	n.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", "[agent]\nima_ml_path = \""+imaList+"\"\n")
-	n.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(name)))
+	n.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(n.name)))
 	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", "systemd-sysusers; systemctl enable network.service; systemctl disable nginx.service"))
 	n.writePrivateFile("/root/.ssh/authorized_keys", e.sshKey)
 	n.powerOn()
 	logOnFailure(n.debianHost)
-	e.mustRun("ssh-keyscan -t ed25519 " + name + " " + hostAddress(name) + " >>.ssh/known_hosts")
-	return n
+	e.mustRun("ssh-keyscan -t ed25519 " + n.name + " " + hostAddress(n.name) + " >>.ssh/known_hosts")
 }
 
 // useResourceManager writes an agent.toml that makes omen-agent reach the TPM through tpm2-abrmd.

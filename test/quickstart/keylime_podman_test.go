@@ -4,13 +4,95 @@
 
 package quickstart
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// runningQuadletFile has the shape of the only public Quadlet site, which uses the same file names as Omen.
+// Only the CA is in a volume, so the databases disappear when a unit stops.
+const runningQuadletFile = `[Container]
+Image=registry.example.test/keylime_%[1]s:site
+ContainerName=keylime_%[1]s
+Environment=KEYLIME_%[2]s_IP=0.0.0.0
+PublishPort=%[3]s:%[3]s
+Volume=keylime:/var/lib/keylime/cv_ca
+Volume=/etc/keylime/%[1]s.conf.d:/etc/keylime/%[1]s.conf.d
+
+[Service]
+Restart=always
+RestartSec=5
+
+[Install]
+WantedBy=multi-user.target
+`
+
+// TestKeylimeUnderPodmanIsTakenOver follows the containers page for a Quadlet site that already attests
+// a host. The servers' host also has a Keylime agent's configuration and user.
+func TestKeylimeUnderPodmanIsTakenOver(t *testing.T) {
+	s := newContainerSite(t, "podman")
+	s.startQuadletSite()
+	s.switchQuadletSite()
+	s.prepareMigration("/root")
+	s.finishMigration()
+	s.checkTenantScript()
+	s.renew()
+	s.expect(0, "sha256sum --check --quiet site.sha256")
+
+	s.node.violatePolicy()
+	s.waitForViolation(s.uuid)
+}
+
+// startQuadletSite starts Keylime without Omen, and attests the node.
+func (s *containerSite) startQuadletSite() {
+	s.WriteFile("/etc/keylime/agent.conf", hostAgentConfig)
+	s.mustRun("useradd --system --user-group --groups tss keylime")
+	for _, component := range []string{"verifier", "registrar", "tenant"} {
+		image := "registry.example.test/keylime_" + component + ":site"
+		s.mustRun(fmt.Sprintf("podman tag %[1]s %[2]s && podman untag %[1]s %[1]s", "quay.io/keylime/keylime_"+component+":v7.14.3", image))
+		s.values[strings.ToUpper(component)] = "keylime_" + component
+		s.values[strings.ToUpper(component)+"_IMAGE"] = image
+	}
+	for server, ports := range map[string]string{"verifier": "8881", "registrar": "8890-8891"} {
+		s.WriteFile("/etc/containers/systemd/keylime_"+server+".container", fmt.Sprintf(runningQuadletFile, server, strings.ToUpper(server), ports))
+		s.WriteFile("/etc/keylime/"+server+".conf.d/10-site.conf", "["+server+"]\nauto_migrate_db = True\n")
+	}
+	s.mustRun("systemctl daemon-reload && systemctl start keylime_verifier.service")
+	s.waitForSuccess("curl -sSk https://127.0.0.1:8881/version") // the registrar needs the verifier's CA
+	s.mustRun("systemctl start keylime_registrar.service")
+	s.waitForServers()
+
+	s.mustRun("mkdir volumes && ln -s $(podman volume inspect --format '{{.Mountpoint}}' keylime) volumes/cv_ca")
+	s.attestWithoutOmen("podman run --rm --network host --env KEYLIME_TENANT_REQUIRE_EK_CERT=False --volume keylime:/var/lib/keylime/cv_ca "+
+		"--volume /root/policy.json:/policy.json "+s.values["TENANT_IMAGE"], "/root/volumes")
+}
+
+// switchQuadletSite follows the containers page. Its first attempt skips the copy of the configuration.
+func (s *containerSite) switchQuadletSite() {
+	const switchGuide = "docs/keylime-containers.md#switch-to-the-quadlet-files"
+	s.mustRun("find /etc/keylime -type f -exec sha256sum {} + >site.sha256 && (cd /etc/containers/systemd && sha256sum *.container) >quadlet.sha256")
+	if dataMountPattern.MatchString(s.runChecks("/root")) {
+		s.t.Fatal("the first check does not reveal that the databases are in no volume")
+	}
+	s.installOmen()
+	s.values["DATA"] = "/var/lib/keylime-servers"
+	s.follow(prepareSiteGuide, "Copy Omen's files", "Save data that is in no volume")
+	s.follow("docs/keylime-containers.md#adapt-the-podman-files")
+	// The page leaves this edit to the reader.
+	s.mustRun(`cd omen-keylime/podman && for file in *.container; do sed -i "/^\[Container\]/a $(grep ^Environment= /etc/containers/systemd/$file)" $file; done`)
+	s.pasteWithoutConfiguration(switchGuide)
+
+	s.follow(prepareSiteGuide, "Copy the configuration", "If the host has a user keylime")
+	s.follow(switchGuide)
+	s.expect(0, "sha256sum --check --quiet site.sha256 && cd omen-keylime/podman/old && sha256sum --check --quiet ~/quadlet.sha256")
+}
 
 // TestKeylimeUnderPodmanStartsNew follows the containers page for a new site with Podman's Quadlet.
 func TestKeylimeUnderPodmanStartsNew(t *testing.T) {
 	const quadletFile = " /etc/containers/systemd/keylime_verifier.container"
 	s := newContainerSite(t, "podman")
-	s.follow("docs/keylime-containers.md#use-podman")
+	s.startNewDeployment("docs/keylime-containers.md#use-podman")
 	s.attestNewSite()
 	s.follow("docs/keylime-containers.md#run-keylimes-commands")
 	s.expect(0, "omen runtime-policy create base omen-agent_*_amd64.deb", `Created runtime policy "base"`)

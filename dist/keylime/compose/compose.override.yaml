@@ -2,6 +2,8 @@
 # What Omen needs in a Keylime deployment. Compose merges this file into compose.yaml.
 services:
   verifier: &server
+    # The units do not notice a stopped container, so Docker must start it again after its own restart.
+    restart: unless-stopped
     # Keylime's main process ignores stop signals, so send them to its workers too.
     # Otherwise Docker waits for ten seconds at each stop, and then kills the server.
     init: true

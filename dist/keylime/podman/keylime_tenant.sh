@@ -2,11 +2,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # Runs the Keylime program that has this script's name, such as keylime_tenant or keylime-policy.
 # "omen runtime-policy" passes its files in /tmp, and sets KEYLIME_LOGGING_CONFIG.
+# The container gets no standard input, which may belong to a loop in the calling script.
+image=quay.io/keylime/keylime_tenant:v7.14.3
+data=keylime:/var/lib/keylime
+
 set -e
 mkdir -p /etc/ssl/omen/keylime /run/omen-agent/keylime
-exec podman run --rm --network host --env KEYLIME_LOGGING_CONFIG --volume /tmp:/tmp \
-	--volume keylime:/var/lib/keylime \
+# SELinux would deny a confined container the certificates, the keys and the files in /tmp.
+exec podman run --rm --network host --security-opt label=disable \
+	--env KEYLIME_LOGGING_CONFIG --volume /tmp:/tmp \
+	--volume "$data" \
 	--volume /etc/keylime:/etc/keylime:ro \
 	--volume /etc/ssl/omen/keylime:/etc/ssl/omen/keylime:ro \
 	--volume /run/omen-agent/keylime:/run/omen-agent/keylime:ro \
-	--entrypoint "${0##*/}" quay.io/keylime/keylime_tenant:v7.14.3 "$@"
+	--entrypoint "${0##*/}" "$image" "$@" </dev/null

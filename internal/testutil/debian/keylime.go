@@ -15,10 +15,9 @@ var keylimeFiles embed.FS
 
 // keylimeUnitPaths maps each embedded systemd file from Keylime's packages to its installed path.
 var keylimeUnitPaths = map[string]string{
-	"keylime-sysusers.conf":        "/usr/lib/sysusers.d/keylime.conf",
-	"keylime-tmpfiles.conf":        "/usr/lib/tmpfiles.d/keylime.conf",
-	KeylimeAgentService:            "/usr/lib/systemd/system/" + KeylimeAgentService,
-	"var-lib-keylime-secure.mount": "/usr/lib/systemd/system/var-lib-keylime-secure.mount",
+	"keylime-sysusers.conf": "/usr/lib/sysusers.d/keylime.conf",
+	"keylime-tmpfiles.conf": "/usr/lib/tmpfiles.d/keylime.conf",
+	KeylimeAgentService:     "/usr/lib/systemd/system/" + KeylimeAgentService,
 }
 
 // InstallKeylimeUnits installs Keylime's systemd units and its sysusers.d and tmpfiles.d files. The
@@ -33,21 +32,21 @@ func (r Root) InstallKeylimeUnits() error {
 			return err
 		}
 	}
-	return r.installServerUnits()
+	return r.installShippedUnits()
 }
 
-// installServerUnits installs the units of Keylime's servers from the files that the omen package ships.
-func (r Root) installServerUnits() error {
+// installShippedUnits installs those of Keylime's own units that the omen package ships.
+func (r Root) installShippedUnits() error {
 	module, err := testnet.FindModule()
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{"keylime_verifier.service", "keylime_registrar.service"} {
+	for _, name := range []string{"keylime_verifier.service", "keylime_registrar.service", "agent/var-lib-keylime-secure.mount"} {
 		text, err := os.ReadFile(filepath.Join(module, "dist/keylime", name))
 		if err != nil {
 			return err
 		}
-		if err := r.WriteFile("/usr/lib/systemd/system/"+name, string(text)); err != nil {
+		if err := r.WriteFile("/usr/lib/systemd/system/"+filepath.Base(name), string(text)); err != nil {
 			return err
 		}
 	}
