@@ -16,10 +16,11 @@ const ResourceManagerSocket = "/opt/tpmrm/tpm"
 const ResourceManagerTCTI = "tabrmd:bus_type=system"
 
 // copyAbrmdScript copies the test machine's tpm2-abrmd, its TCTI and any missing libraries into the
-// root directory $0.
+// root directory $0. It also copies tpm2_send, because the version in Debian 13 cannot read from a socket.
 const copyAbrmdScript = `
 files="/usr/sbin/tpm2-abrmd $(ls /usr/lib/*/libtss2-tcti-tabrmd.so.0)"
-for file in $files $(ldd $files | awk '$2 == "=>" {print $3}') /etc/dbus-1/system.d/tpm2-abrmd.conf; do
+install -D /usr/bin/tpm2_send "$0/usr/local/libexec/tpm2_send"
+for file in $files $(ldd $files /usr/bin/tpm2_send | awk '$2 == "=>" {print $3}') /etc/dbus-1/system.d/tpm2-abrmd.conf; do
 	[ -e "$0$file" ] || install -D "$file" "$0$file"
 done`
 
@@ -47,7 +48,7 @@ Requires=tpm2-abrmd.service
 After=tpm2-abrmd.service
 CollectMode=inactive-or-failed
 [Service]
-ExecStart=/usr/bin/tpm2_send --tcti=` + ResourceManagerTCTI + `
+ExecStart=/usr/local/libexec/tpm2_send --tcti=` + ResourceManagerTCTI + `
 StandardInput=socket
 StandardError=journal
 `
