@@ -180,6 +180,9 @@ func (c *applyCommand) reportDrift(s *session, bao *openbao.Client, r rollout.Ro
 		findings := s.findingsAfterApply(bao.Child(), r.Fleet, diff, output.Hosts)
 		printHealthFindings(w, findings)
 		printNotes(w, findings)
+		if emptyDiff == nil { // otherwise printPlan has just printed them
+			printEach(w, "note: %s\n", diff.FormerPollerWarnings)
+		}
 	})
 	if i := slices.IndexFunc(diff.Drifts, func(g *planner.Drift) bool { return g.NeedsTrustRoot }); i >= 0 && err == nil {
 		return errhint.Errorf(diff.Drifts[i].Hint, "%s cannot renew: %s", diff.Drifts[i].Host, diff.Drifts[i].Problem)

@@ -5,6 +5,7 @@ package health
 import (
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/keylimestatus"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -36,6 +37,7 @@ func (c *checker) checkKeylime() {
 		}
 	}
 	c.checkAttestationClock()
+	c.checkFormerPollers()
 	if known && attestations.Poll.ForgetsFailures {
 		c.addGlobalFinding(Warning, StepKeylime, nil, "The verifier is older than Keylime 7.14.3. In push mode, it forgets a failure at the host's next pass, so a quick reboot can hide a violation.").
 			withHint("Upgrade Keylime's servers, and leave auto_recover_attestation_failures off.")
@@ -47,6 +49,20 @@ func (c *checker) checkKeylime() {
 	}
 	if known {
 		c.noteUnknownMachines(attestations.Unknown)
+	}
+}
+
+// checkFormerPollers finds unlisted hosts whose reports compete with those of the file's polling host.
+func (c *checker) checkFormerPollers() {
+	var records []openbao.Host
+	for _, h := range c.hosts {
+		records = append(records, h.Host.Host)
+	}
+	for _, h := range condition.PossibleFormerPollers(c.File, records, c.Time) {
+		if condition.MayPoll(c.HostPolicies.Value[h.Name], c.AuthPath) {
+			problem, hint := condition.DescribeFormerPoller(h.Name, c.File.File)
+			c.add(Problem, StepKeylime, h.Name, "%s.", problem).withHint(hint + ".")
+		}
 	}
 }
 

@@ -74,6 +74,7 @@ func Compare(f *fleet.Fleet, observed *Observed, o Options) (*Diff, error) {
 	c.warnAboutUnpinnedKernels()
 	c.warnAboutOldAgents()
 	c.warnAboutUnlistedHosts()
+	c.warnAboutFormerPollers()
 	c.warnAboutRestore()
 	c.warnAboutIdleAgents()
 	slices.Sort(c.diff.ExtraAccess)

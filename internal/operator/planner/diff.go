@@ -25,6 +25,9 @@ type Diff struct {
 	// ExtraAccess lists the hosts to which OpenBao will still allow more than the file does.
 	ExtraAccess []string `json:"extra_access,omitempty"`
 
+	// FormerPollerWarnings repeats those of Warnings that are about an unlisted host which still reports on Keylime.
+	FormerPollerWarnings []string `json:"-"`
+
 	// Blocked lists the hosts that are quarantined or disabled.
 	Blocked []string `json:"-"`
 

@@ -48,6 +48,8 @@ type Observed struct {
 	// is too old to store Keylime records.
 	Keylime            *keylimestatus.Attestations
 	KeylimeUnsupported bool
+	// FormerPollers holds the sorted names of unlisted hosts that still report on Keylime.
+	FormerPollers []string
 	// UnattestedPolicy is the stored text of the policy for restricted hosts. It and Accessor, the
 	// mount accessor of the auth method, are read only if a host has require_attestation.
 	UnattestedPolicy, Accessor string

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -28,6 +29,16 @@ func (c *comparison) controllerRule(h *fleet.Host) string {
 // mayPoll reports whether the present policy of h has the controller's rule.
 func (c *comparison) mayPoll(h *fleet.Host) bool {
 	return strings.Contains(c.observed.Policies[c.observed.nameOf(h)], strconv.Quote(keylimestate.Path(c.observed.AuthPath)))
+}
+
+// warnAboutFormerPollers names the unlisted hosts that still report on Keylime. They are no drift, because
+// "omen apply --wait" would wait in vain for a host that it does not change.
+func (c *comparison) warnAboutFormerPollers() {
+	for _, name := range c.observed.FormerPollers {
+		problem, hint := condition.DescribeFormerPoller(name, c.fleet.File)
+		c.diff.FormerPollerWarnings = append(c.diff.FormerPollerWarnings, problem+". "+hint)
+	}
+	c.diff.Warnings = append(c.diff.Warnings, c.diff.FormerPollerWarnings...)
 }
 
 // notePollingGap marks the step without which a new controller cannot poll Keylime. Its predecessor loses

@@ -3,15 +3,18 @@
 package snapshot
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
@@ -26,6 +29,30 @@ func (r *reader) fillPermissions(o *planner.Observed, selected selection) {
 		o.IsSiteRole[role.Path()] = true
 	}
 	o.Policies = selected.readPolicies(r.bao)
+}
+
+// fillFormerPollers adds the unlisted hosts that still report on Keylime. Unless o has the policies of all
+// hosts, it reads only those of the possible pollers.
+func (r *reader) fillFormerPollers(o *planner.Observed, hasAllPolicies bool) {
+	hosts := condition.PossibleFormerPollers(r.file, slices.Collect(maps.Values(o.Hosts)), r.Time)
+	if !hasAllPolicies && len(hosts) > maxReadsByName {
+		// The file covers only a part of a large fleet. No host can poll without the tenant's certificate.
+		hosts = lists.Filter(hosts, func(h openbao.Host) bool {
+			_, isTenant := h.LastReport().Find("tenant")
+			return isTenant
+		})
+	}
+	var names []string
+	for _, h := range hosts {
+		names = append(names, h.Name)
+	}
+	slices.Sort(names)
+	policies := o.Policies
+	if !hasAllPolicies {
+		// A token that may read only its own hosts' policies can still apply the file.
+		policies = readSection(r.bao, selection{names: names}.readPolicies).requireIfAllowed(r.bao)
+	}
+	o.FormerPollers = lists.Filter(names, func(name string) bool { return condition.MayPoll(policies[name], o.AuthPath) })
 }
 
 // fillEarlierRoles adds the roles that hosts can still use in earlier CA mounts. The policies for operators
