@@ -691,8 +691,36 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: spire}
             exp_annotations:
-              summary: "omen-agent on spire has not updated its metrics for 40m 0s. It has stopped, or cannot write its metrics file"
+              summary: "omen-agent on spire has not updated its metrics for 40m 0s. It has stopped, or its metrics no longer reach Prometheus"
               runbook: docs/reference/metrics.md#omenagentnotseen
+  - name: omen-agent stops after ten minutes, and its metrics from listen disappear
+    interval: 1m
+    input_series:
+      - {series: 'omen_observed_timestamp_seconds{instance="web3"}', values: '0+60x10 stale'}
+    alert_rule_test:
+      - {eval_time: 40m, alertname: OmenAgentNotSeen, exp_alerts: []}
+      - eval_time: 50m
+        alertname: OmenAgentNotSeen
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: web3}
+            exp_annotations:
+              summary: "omen-agent on web3 has not updated its metrics for 40m 0s. It has stopped, or its metrics no longer reach Prometheus"
+              runbook: docs/reference/metrics.md#omenagentnotseen
+      - eval_time: 47h10m
+        alertname: OmenAgentNotSeen
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: web3}
+            exp_annotations:
+              summary: "omen-agent on web3 has not updated its metrics for 1d 23h 0m 0s. It has stopped, or its metrics no longer reach Prometheus"
+              runbook: docs/reference/metrics.md#omenagentnotseen
+      - {eval_time: 49h, alertname: OmenAgentNotSeen, exp_alerts: []}
+  - name: omen-agent with listen is away for a reboot
+    interval: 1m
+    input_series:
+      - {series: 'omen_observed_timestamp_seconds{instance="web3"}', values: '0+60x10 stale _x18 1800+60x60'}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: OmenAgentNotSeen, exp_alerts: []}
+      - {eval_time: 80m, alertname: OmenAgentNotSeen, exp_alerts: []}
   - name: a CA with six weeks left
     interval: 1m
     input_series:

@@ -145,11 +145,14 @@ groups:
           summary: "{{ $labels.instance }} has raised the alarm {{ $labels.kind }}"
           runbook: docs/reference/metrics.md#omenalarm
       # The host's metrics are more than 30 minutes old. Run `systemctl status omen-agent` on the
-      # host. If the service is running, check that it can write the file in `textfile`.
+      # host. If the service is running, check that it can write the file in `textfile`, or that
+      # Prometheus can scrape the address in `listen`. The rule remembers a host for two days, because
+      # with `listen`, the metrics disappear together with omen-agent. A retired or switched-off host
+      # therefore alerts for two days. Silence the alert for that time.
       - alert: OmenAgentNotSeen
-        expr: time() - omen_observed_timestamp_seconds > 1800
+        expr: time() - max_over_time(omen_observed_timestamp_seconds[2d]) > 1800
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "omen-agent on {{ $labels.instance }} has not updated its metrics for {{ $value | humanizeDuration }}. It has stopped, or cannot write its metrics file"
+          summary: "omen-agent on {{ $labels.instance }} has not updated its metrics for {{ $value | humanizeDuration }}. It has stopped, or its metrics no longer reach Prometheus"
           runbook: docs/reference/metrics.md#omenagentnotseen
