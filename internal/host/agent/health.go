@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // facts holds what an assessment observes in addition to the files that [Agent.State] reads.
@@ -136,8 +137,8 @@ func (s *State) addProbe(f *facts, c *Certificate, finding install.Finding) {
 	}
 	setMapEntry(&s.Served, c.Name, finding.Err == nil)
 	// If the last renewal could not make a service present its certificate, another is unlikely to help. A
-	// retry is still worth its reload while clients reject the certificate that the service presents.
-	mayRetry := !isUnverified || f.services[c.Name].presentsExpired()
+	// retry is still worth its reload if the service reads the managed files, and its certificate has expired.
+	mayRetry := !isUnverified || errors.As(finding.Err, new(x509util.ExpiredPredecessorError))
 	c.wrongCertServed = mayRetry && errors.As(finding.Err, new(*probe.WrongLeafError))
 	if finding.Err == nil {
 		s.Unverified = slices.DeleteFunc(s.Unverified, isThis)

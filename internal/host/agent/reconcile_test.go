@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -199,7 +200,8 @@ func TestAgentIsSupersededOnlyByAppliedNewerConfig(t *testing.T) {
 
 func TestWrongCertificateCountsOnlyIfVerifiedBeforeOrExpired(t *testing.T) {
 	wrong := new(probe.WrongLeafError)
-	expired := x509.CertificateInvalidError{Reason: x509.Expired}
+	foreign := x509.CertificateInvalidError{Reason: x509.Expired}
+	expired := x509util.ExpiredPredecessorError{CertificateInvalidError: foreign}
 	for name, tc := range map[string]struct {
 		unverified      string
 		err             error
@@ -209,6 +211,7 @@ func TestWrongCertificateCountsOnlyIfVerifiedBeforeOrExpired(t *testing.T) {
 		"unverified":                        {err: wrong, unverified: "web"},
 		"reloading":                         {err: wrong, reloading: true},
 		"unverified and expired":            {err: errors.Join(wrong, expired), unverified: "web", want: true},
+		"the site's own has expired":        {err: errors.Join(wrong, foreign), unverified: "web"},
 		"reloading and expired":             {err: errors.Join(wrong, expired), unverified: "web", reloading: true},
 		"installed certificate has expired": {err: expired, unverified: "web"},
 	} {
