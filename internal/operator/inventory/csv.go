@@ -178,14 +178,26 @@ func isComment(cells []string, textBelow []byte, separator rune) bool {
 	if first == "#" { // the header of a column of row numbers
 		return false
 	}
+	columns, _ := matchColumns(cells)
+	hostIndex := slices.Index(columns, hostColumn)
 	for line := range bytes.Lines(textBelow) {
-		if text := withoutComment(string(line)); text != "" {
-			next := strings.Split(text, string(separator))
-			isNextHeader := countKnownColumns(next) >= countKnownColumns(cells)
-			return len(next) == 1 || isNextHeader
+		next := strings.Split(withoutComment(string(line)), string(separator))
+		if len(next) > max(hostIndex, 1) { // a shorter row fits both a table and a plain list
+			return countKnownColumns(next) >= countKnownColumns(cells) && !isRowOfTable(next, hostIndex)
 		}
 	}
 	return true
+}
+
+// isRowOfTable reports whether cells that have the words of a header row are data, as in "web1,VM". Such a
+// row has a host's name at hostIndex. Apart from its profiles, it has only one such word: the kind of machine.
+func isRowOfTable(cells []string, hostIndex int) bool {
+	columns, _ := matchColumns(cells)
+	if columns[hostIndex] != noColumn {
+		return false
+	}
+	words := lists.Filter(columns, func(c column) bool { return slices.Contains(columnPriority, c) })
+	return len(words) <= 1
 }
 
 // maxStrayQuotes limits the number of stray quotes in a record, because the record is parsed again
