@@ -64,6 +64,18 @@ jobs:
       - *checkout
       - run: make test-long FULL=1 PARTS=${{ matrix.part }}
 
+  fuzz:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container: *debian
+    steps:
+      - *checkout
+      - run: make servers fuzz
+      - name: Show the failing inputs
+        if: failure()
+        run: git ls-files -z --others '*/testdata/fuzz/*' | xargs -0 --no-run-if-empty tail -v -n +1
+
   vulncheck:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

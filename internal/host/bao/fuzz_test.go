@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unicode"
 
 	"funlab.casa/omen/attest"
 )
@@ -30,7 +31,7 @@ func (c cannedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // session with a token and a host name.
 func FuzzResponse(f *testing.F) {
 	for _, body := range []string{`{"data":{}}`, `{"auth":{"client_token":"a","lease_duration":1,"metadata":{"host":"a"}}}`,
-		`{"errors":["omen: refused: state"]}`, "", "{", "null", `{"data":{"kind":"known","nonce":"AAAA"}}`,
+		`{"errors":["omen: refused: state"]}`, "\x00", "", "{", "null", `{"data":{"kind":"known","nonce":"AAAA"}}`,
 		`{"data":{"ticket":"AAAA","creation_path":""}}`, `{"data":{"ticket":"` + strings.Repeat("A", 43) + `="}}`,
 		`{"data":{"allowed_domains":["a.test"],"allowed_ip_sans_cidr":["10.0.0.3/32"],"allow_bare_domains":true}}`,
 		`{"data":{"data":{"a":"b"}}}`, `{"data":{"data":{"../a":1}}}`,
@@ -81,7 +82,7 @@ func FuzzResponse(f *testing.F) {
 			t.Errorf("session %+v", session)
 		}
 		if err != nil {
-			if text := asError(t, err).Error(); strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) {
+			if text := asError(t, err).Error(); strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
 				t.Errorf("error text %q", text)
 			}
 		}

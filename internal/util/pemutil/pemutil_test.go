@@ -81,6 +81,11 @@ func FuzzDecodeCertificates(f *testing.F) {
 	_, certPEM := newTestCertificate(f)
 	f.Add([]byte(certPEM + certPEM))
 	f.Add([]byte("\xff\xfe-\x00"))
+	// In these inputs, two markers share dashes.
+	f.Add([]byte("-----BEGIN CERTIFICATE-----END CERTIFICATE-----"))
+	f.Add([]byte("-----BEGIN CERTIFICATE-----BEGIN -----END CERTIFICATE-----"))
+	f.Add([]byte(strings.TrimSpace(certPEM) + certPEM[1:]))
+	f.Add([]byte(strings.TrimSpace(certPEM) + certPEM[len(dashes):]))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		blocks, err := DecodeCertificates(text)
 		if err != nil || len(blocks) == 1 && bytes.Equal(blocks[0], text) {
