@@ -78,7 +78,7 @@ var ErrMayNotQuarantine = errors.New("this host may not quarantine others")
 // Quarantine requests that OpenBao quarantine a host.
 func (t *Tenant) Quarantine(ctx context.Context, s *bao.Session, r quarantine.Request) (quarantine.Response, error) {
 	response, err := t.agent.bao.Quarantine(ctx, s, r)
-	if IsRejected(err) {
+	if IsRejected(err) && !bao.IsForeign(err) {
 		hint := "set auto_quarantine = true for this host in fleet.toml, so that its policy allows update on " + quarantine.Path(t.agent.config.OpenBao.AuthPath) +
 			". Quarantine also needs a plugin newer than v0.2"
 		// Do not wrap err, because the result would then carry the hint for a failed renewal.

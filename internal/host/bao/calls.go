@@ -228,7 +228,10 @@ func (c *Client) CAChain(ctx context.Context, path string) (chain []*x509.Certif
 // paths.
 func IsMountMissing(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Op == opReadPublic && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
+	if !ok || e.isForeign {
+		return false
+	}
+	return e.Op == opReadPublic && (e.Status == http.StatusForbidden || e.Status == http.StatusNotFound)
 }
 
 // readPublic reads an unauthenticated endpoint of the PKI mount at path. It tries the nodes in

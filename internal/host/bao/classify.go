@@ -32,6 +32,8 @@ func (c *call) classify(err error) *Error {
 	e := c.newError(KindUnreachable, "")
 	if c.status >= 400 {
 		e.RetryAfter = c.retryAfter
+		e.isForeign = c.isForeign
+		e.hasServiceToken = c.hasServiceToken
 		e.classifyHTTPError(err)
 		return e
 	}
@@ -108,6 +110,7 @@ func (e *Error) classifyTransportError(err error) {
 	case errors.As(err, &redirectErr):
 		e.Kind = KindRedirect
 		e.Status = redirectErr.status
+		e.isForeign = redirectErr.isForeign
 		e.Message = ""
 		if redirectErr.target != "" {
 			e.Message = fmt.Sprintf("to %.200q", redirectErr.target)

@@ -274,8 +274,9 @@ func newTransport(roots *x509.CertPool, serverName string) *http.Transport {
 // redirectError reports an HTTP redirect. The client never follows redirects. A challenge is bound
 // to the dialed address, and a token must not be sent to any other address.
 type redirectError struct {
-	status int
-	target string // host and port; "" if unknown
+	status    int
+	target    string // host and port; "" if unknown
+	isForeign bool   // see [IsForeign]
 }
 
 func (e *redirectError) Error() string { return fmt.Sprintf("redirect (HTTP %d)", e.status) }
@@ -292,7 +293,7 @@ func (b boundedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	}
 	if response.StatusCode >= 300 && response.StatusCode < 400 {
 		_ = response.Body.Close()
-		redirect := &redirectError{status: response.StatusCode}
+		redirect := &redirectError{status: response.StatusCode, isForeign: isForeignRedirect(response)}
 		if location, err := response.Location(); err == nil {
 			redirect.target = location.Host
 		}

@@ -57,11 +57,13 @@ type Error struct {
 	// response had no such header.
 	RetryAfter time.Duration
 
-	// The remaining fields are used only to build the hint.
-	origin      configOrigin
-	rolePath    string              // API path of the PKI role that could not be read
-	invalidCert *invalidCertificate // set only for KindCertificate
-	wasClosed   bool                // whether the server closed the connection without a response
+	// The remaining fields are used only to describe the error and to build its hint.
+	origin          configOrigin
+	rolePath        string              // API path of the PKI role that could not be read
+	invalidCert     *invalidCertificate // set only for KindCertificate
+	isForeign       bool                // see [IsForeign]
+	hasServiceToken bool                // whether the request's token can have a limit of uses
+	wasClosed       bool                // whether the server closed the connection without a response
 }
 
 // Error returns the address, the kind and the server's message. It omits the operation, which the
@@ -74,7 +76,9 @@ func (e *Error) Error() string {
 	} else {
 		b.WriteString(string(e.Kind))
 	}
-	if e.Status != 0 {
+	if e.isForeign {
+		fmt.Fprintf(&b, " (HTTP %d, not from OpenBao)", e.Status)
+	} else if e.Status != 0 {
 		fmt.Fprintf(&b, " (HTTP %d)", e.Status)
 	}
 	if e.Message != "" && e.Kind != KindRefused {
@@ -120,8 +124,11 @@ func (e *Error) Permanent() bool {
 // WrappingTokenInvalid reports whether OpenBao rejected a wrapping token because it was already
 // unwrapped, has expired, or never existed.
 func (e *Error) WrappingTokenInvalid() bool {
-	return (e.Op == opLookup || e.Op == opUnwrap) && e.Status == http.StatusBadRequest
+	return (e.Op == opLookup || e.Op == opUnwrap) && e.Status == http.StatusBadRequest && !e.isForeign
 }
+
+// isNotFound reports whether OpenBao itself has responded with HTTP 404.
+func (e *Error) isNotFound() bool { return e.Status == http.StatusNotFound && !e.isForeign }
 
 // IsBeyondCAExpiry reports whether err means that a PKI mount rejected a certificate that would
 // expire after its CA.

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/stall"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -324,5 +325,69 @@ func TestErrorUnwrapsToCause(t *testing.T) {
 	e := &Error{Op: opSign, Address: "https://a:8200", Kind: KindUnreachable, Err: context.DeadlineExceeded}
 	if !errors.Is(fmt.Errorf("step: %w", e), context.DeadlineExceeded) {
 		t.Error("cause lost")
+	}
+}
+
+// A proxy's refusal keeps the kind of its status, but its hint must not blame OpenBao.
+func TestForeignResponseIsNamedForEveryRequest(t *testing.T) {
+	bodies := []string{"", "Forbidden", "<html>Not Found</html>", `{"message":"no Route matched"}`, `{"errors":[{"code":1}]}`}
+	for status, wantKind := range map[int]Kind{302: KindRedirect, 400: KindRejected, 401: KindRejected, 403: KindDenied, 404: KindRejected, 429: KindBusy} {
+		for _, body := range bodies {
+			client := newClientForNodes(t, newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Location", "https://sso.example.test/login")
+				w.WriteHeader(status)
+				_, _ = w.Write([]byte(body))
+			})).WithoutRetries()
+			node := client.Nodes()[0]
+			session := &Session{Node: node, Expiry: time.Now().Add(time.Minute)}
+			errs := map[string]error{"health": client.Health(t.Context())[0].Err}
+			_, _, errs["challenge"] = client.Challenge(t.Context(), challengeRequest())
+			_, errs["login"] = client.Login(t.Context(), node, loginRequest(node))
+			_, errs["sign"] = client.Sign(t.Context(), session, "pki", "a.server", nil, time.Hour)
+			_, errs["role"] = client.ReadPKIRole(t.Context(), session, "pki", "a.server")
+			_, errs["secret"] = client.ReadValues(t.Context(), session, "shared", "a")
+			_, errs["chain"] = client.CAChain(t.Context(), "pki")
+			_, errs["certificate"] = client.LookUpCertificate(t.Context(), "pki", "01")
+			_, errs["join"] = FetchPinned(t.Context(), node.Address, "auth/tpm/join/a", "a", 1000)
+			for request, err := range errs {
+				e := asError(t, err)
+				if e.Kind != wantKind || !strings.HasPrefix(e.Hint(), foreignHint) || !strings.Contains(e.Error(), "not from OpenBao") {
+					t.Errorf("HTTP %d %q, %s: %v, with the hint %q", status, body, request, e, e.Hint())
+				}
+				if IsMountMissing(err) || e.WrappingTokenInvalid() {
+					t.Errorf("HTTP %d %q, %s: the response counts as OpenBao's", status, body, request)
+				}
+			}
+		}
+	}
+}
+
+func TestOpenBaosOwnResponsesAndGatewayErrorsAreNotForeign(t *testing.T) {
+	for _, tc := range []struct {
+		status int
+		body   string
+	}{
+		{403, `{"errors":["permission denied"]}`}, {404, `{"errors":[]}`}, {404, `{"request_id":"a","warnings":["b"]}`},
+		{307, ""}, {502, "<html>Bad Gateway</html>"}, {503, ""}, {504, "timeout"},
+	} {
+		client := newClientForNodes(t, newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Location", "https://active.example.test:8200"+r.URL.Path)
+			w.WriteHeader(tc.status)
+			_, _ = w.Write([]byte(tc.body))
+		})).WithoutRetries()
+		if _, _, err := client.Challenge(t.Context(), challengeRequest()); err == nil || IsForeign(err) {
+			t.Errorf("HTTP %d %q: %v", tc.status, tc.body, err)
+		}
+	}
+}
+
+func TestDenialNamesLimitOfUsesOnlyForServiceToken(t *testing.T) {
+	client := newClientForNodes(t, newFakeNode(t, errorHandler(403, "permission denied")))
+	for text, want := range map[string]bool{secretToken: false, "s.token-of-the-test": true} {
+		session := &Session{Node: client.Nodes()[0], Token: must.Get(NewToken([]byte(text)))(t), Expiry: time.Now().Add(time.Minute)}
+		_, err := client.Sign(t.Context(), session, "pki", "a.server", nil, time.Hour)
+		if hint := asError(t, err).Hint(); strings.Contains(hint, "token_num_uses") != want {
+			t.Errorf("%.2s: %s", text, hint)
+		}
 	}
 }

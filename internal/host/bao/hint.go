@@ -55,6 +55,9 @@ func (e *Error) Hint() string {
 }
 
 func (e *Error) causeHint() string {
+	if e.isForeign {
+		return foreignHint
+	}
 	if hint := e.MessageHint(); hint != "" {
 		return hint
 	}
@@ -76,7 +79,7 @@ func (e *Error) causeHint() string {
 		return "the token expired before all certificates were issued; the next renewal gets a new one. If this happens " +
 			"again, increase token_ttl in the role of the auth method (at most 15m), or find out why OpenBao is slow"
 	case KindDenied:
-		return e.deniedHint()
+		return e.deniedHint() + e.tokenUsesHint()
 	case KindRejected:
 		return e.rejectedHint()
 	case KindBadResponse:
@@ -123,6 +126,15 @@ func (e *Error) deniedHint() string {
 	}
 	return "check that the auth method is mounted at auth_path in this namespace, and that the plugin is installed on the " +
 		`active node. A node that started without the plugin logs "skipping plugin-based auth entry"`
+}
+
+// tokenUsesHint returns a sentence to append to the hint for HTTP 403, or "" if the token cannot have run
+// out of uses.
+func (e *Error) tokenUsesHint() string {
+	if !e.hasServiceToken || e.Op == opLookup || e.Op == opUnwrap { // those two send a ticket's token
+		return ""
+	}
+	return ". The host's token may also have run out of uses, if its login role sets token_num_uses"
 }
 
 func (e *Error) rejectedHint() string {

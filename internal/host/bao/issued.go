@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 )
 
 // A CertificateRecord holds the status of a serial number in a PKI mount.
@@ -16,7 +15,7 @@ type CertificateRecord struct{ Stored, Revoked bool }
 // LookUpCertificate reads the record of a certificate. It needs no token.
 func (c *Client) LookUpCertificate(ctx context.Context, mount, serial string) (CertificateRecord, error) {
 	body, err := c.readPublic(ctx, mount, "cert/"+serial)
-	if failure, ok := errors.AsType[*Error](err); ok && failure.Status == http.StatusNotFound {
+	if failure, ok := errors.AsType[*Error](err); ok && failure.isNotFound() {
 		return CertificateRecord{}, nil
 	}
 	if err != nil {

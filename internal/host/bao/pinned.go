@@ -39,7 +39,7 @@ func FetchPinned(ctx context.Context, address, path, digest string, limit int64)
 	body, err := call.getUnverified(call.withTrace(ctx), u.String(), limit)
 	if err != nil {
 		e := call.classify(err)
-		if e.Status == http.StatusNotFound && e.Message == "" {
+		if e.isNotFound() && e.Message == "" {
 			e.Message = "no document has this SHA-256"
 		}
 		return nil, e

@@ -79,7 +79,7 @@ func (env *checkEnv) trySign(ctx context.Context, path, role string) (signOutcom
 	}
 	e, ok := errors.AsType[*bao.Error](err)
 	switch {
-	case !ok:
+	case !ok, bao.IsForeign(err):
 		return signNoResponse, err
 	case e.Kind == bao.KindDenied:
 		return signDenied, err
