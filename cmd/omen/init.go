@@ -55,8 +55,9 @@ for the CAs of its endorsement key certificates.
 // Run configures OpenBao so that hosts can log in and request certificates.
 func (c *initCommand) Run(s *session) error {
 	err := c.run(s)
-	if openbao.IsDenied(err) { // naming only the refused path would take one run for each missing permission
-		return errhint.Errorf(`"omen init" needs the root token, or a policy that allows every path, such as bao-admin. `+
+	if openbao.IsTokenDenied(err) { // naming only the refused path would take one run for each missing permission
+		return errhint.Errorf(`"omen init" needs the root token, or a token of the root namespace whose policy allows every path, such as bao-admin. `+
+			`A namespace's administrator cannot run it. `+
 			`See "Permissions for the setup" in /usr/share/doc/omen/docs/install.md. If you use such a token, `+openbao.ExpiredTokenHint(), "%w", err)
 	}
 	return err

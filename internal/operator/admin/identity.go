@@ -62,8 +62,8 @@ func enableIdentity(bao *openbao.Client, host string, e *openbao.Entity) error {
 			"%s shares the disabled identity %s with %s", host, e.ID, e.OtherAliases[0].Name)
 	}
 	_, err := plan.ApplyAll(bao, openbao.Write(e.Path(), openbao.Fields{"disabled": false}))
-	if openbao.IsDenied(err) {
-		return errhint.Errorf("log in with the policy omen-operator, which may enable identities",
+	if openbao.IsTokenDenied(err) {
+		return errhint.Errorf("log in with the policy omen-operator, which may enable identities. A token with that policy "+openbao.TokenEnded,
 			"the identity of %s is disabled: %w", host, err)
 	}
 	return err

@@ -4,6 +4,7 @@ package openbao
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,6 +19,28 @@ import (
 
 // IsDenied reports whether OpenBao rejected a request for lack of permission (HTTP 403).
 func IsDenied(err error) bool { return statusCode(err) == http.StatusForbidden }
+
+// IsTokenDenied is like [IsDenied], but excludes a response that is not from OpenBao. Use it before you blame
+// the token in a message.
+func IsTokenDenied(err error) bool { return IsDenied(err) && !isForeign(err) }
+
+// isForeign reports whether err is from a response with a status below 500 that is not in OpenBao's format.
+// A load balancer sends a higher status when OpenBao itself is down.
+func isForeign(err error) bool {
+	response, isFailure := errors.AsType[*api.ResponseError](err)
+	switch {
+	case !isFailure:
+		return errors.Is(err, errNonOpenBao404) || errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.UnmarshalTypeError))
+	case response.StatusCode >= http.StatusInternalServerError:
+		return false
+	case response.StatusCode == http.StatusNotFound: // checkNotFound has accepted its body
+		return false
+	}
+	return response.RawError || response.Errors == nil
+}
+
+// ForeignHint is the hint for a response that is not from OpenBao.
+const ForeignHint = "this response is not from OpenBao. Check that the address is right, and that any proxy in front of OpenBao admits this machine and this request"
 
 // IsResponseError reports whether err is an HTTP error response from OpenBao.
 func IsResponseError(err error) bool { return statusCode(err) != 0 }
@@ -44,6 +67,8 @@ func requestError(verb, path string, err error) error {
 
 func hintFor(verb, path string, err error) string {
 	switch {
+	case isForeign(err):
+		return ForeignHint
 	case IsPluginNotLoaded(err):
 		return "OpenBao has not loaded the plugin of this mount, so no host can log in. To find out why, run: omen audit"
 	case isNotFound(err, msgUnsupportedPath):
@@ -52,8 +77,8 @@ func hintFor(verb, path string, err error) string {
 		if verb == "list" {
 			path += "/" // policies match list requests with a trailing slash
 		}
-		return "log in with a token that is allowed to do this (" + termsafe.Command("bao", "token", "capabilities", path) +
-			" shows what this one may do). If that is refused too, " + ExpiredTokenHint()
+		return "log in with a token that is allowed to do this. If the token has the policy default, this command shows what it may do: " +
+			termsafe.Command("bao", "token", "capabilities", path) + "\nIf it should be allowed, " + ExpiredTokenHint()
 	case statusCode(err) == http.StatusTooManyRequests:
 		return "try again later, or raise the limit: BAO_NAMESPACE= bao list sys/quotas/rate-limit"
 	case statusCode(err) == http.StatusServiceUnavailable && strings.Contains(err.Error(), "sealed"):
@@ -67,14 +92,17 @@ func hintFor(verb, path string, err error) string {
 	}
 }
 
+// TokenEnded names the causes for which OpenBao denies a token that has the permission.
+const TokenEnded = "may have expired, or run out of uses (token_num_uses)"
+
 // ExpiredTokenHint names the variable that would override a new login, if one is set.
 func ExpiredTokenHint() string {
 	for _, variable := range []string{"BAO_TOKEN", "VAULT_TOKEN"} {
 		if os.Getenv(variable) != "" {
-			return "the token in " + variable + " may have expired. Unset that variable, and run: bao login"
+			return "the token in " + variable + " " + TokenEnded + ". To use another token, unset that variable, and run: bao login"
 		}
 	}
-	return "the token may have expired: bao login"
+	return "the token " + TokenEnded + ". To get another token, run: bao login"
 }
 
 // Error describes a failed request.

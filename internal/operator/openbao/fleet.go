@@ -63,6 +63,8 @@ func (c *Client) FindMounts() *Client {
 	mounts := Get[struct{ Auth, Secret Mounts }](c.WithErrorPrefix("find the mounts of the fleet"), "sys/internal/ui/mounts")
 	name := "tpm"
 	switch found := mounts.Auth.PathsOfType(PluginNames()...); {
+	case mounts.Auth == nil && mounts.Secret == nil: // OpenBao sends both lists, even if they are empty
+		c.Failf(ForeignHint, "find the mounts of the fleet: %w", ErrNotOpenBao)
 	case len(found) == 0:
 		c.Failf(`run "omen init" to create it. If it is in a namespace, set BAO_NAMESPACE, or namespace in the fleet file`, "%w", ErrNoAuthMethod)
 	case len(found) == 1:

@@ -83,7 +83,7 @@ func ProbeListener(ctx context.Context, address string, document *joindoc.Docume
 	return listener, nil
 }
 
-// ErrNotOpenBao means that [ProbeListener] got a response from a different server, such as a load
+// ErrNotOpenBao means that a response came from a different server, such as a load
 // balancer without a backend.
 var ErrNotOpenBao = errors.New("the response is not from OpenBao")
 

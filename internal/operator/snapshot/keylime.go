@@ -23,18 +23,30 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *keylimestatus.Attestat
 		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
 		attestations.MarkIfWaiting(h.Keylime, time.Since(h.Enrolled))
 		if denied && h.Keylime != nil {
-			h.Keylime = &keylimestatus.Attestation{
-				State:   keylimestate.Unknown,
-				Detail:  "this token may not read " + keylimestate.Path(bao.AuthPath),
-				Hint:    "Use a token with the current version of the policy omen-status or omen-on-call. This command prints both policies.",
-				Command: runline.ShowPolicies().String(),
-			}
+			h.Keylime = unreadableAttestation(bao, stored.Err)
 		}
 	}
 	if denied {
 		return nil
 	}
 	return attestations
+}
+
+// unreadableAttestation returns the state of a host after the read of Keylime's records was denied.
+func unreadableAttestation(bao *openbao.Client, denial error) *keylimestatus.Attestation {
+	if !openbao.IsTokenDenied(denial) {
+		return &keylimestatus.Attestation{
+			State:  keylimestate.Unknown,
+			Detail: "a server other than OpenBao has refused to read " + keylimestate.Path(bao.AuthPath),
+			Hint:   "Check that any proxy in front of OpenBao admits this request.",
+		}
+	}
+	return &keylimestatus.Attestation{
+		State:   keylimestate.Unknown,
+		Detail:  "this token may not read " + keylimestate.Path(bao.AuthPath),
+		Hint:    "Use a token with the current version of the policy omen-status or omen-on-call. Such a token " + openbao.TokenEnded + ". This command prints both policies.",
+		Command: runline.ShowPolicies().String(),
+	}
 }
 
 // hasKeylimeAgent reports whether the host runs a Keylime agent, based on its report and, if

@@ -23,6 +23,9 @@ func Read(bao *openbao.Client, file *fleet.Fleet) (*Snapshot, error) {
 	if errors.Is(bao.Err(), openbao.ErrNoAuthMethod) {
 		return &Snapshot{NoAuthMethod: true}, nil
 	}
+	if errors.Is(bao.Err(), openbao.ErrNotOpenBao) {
+		return &Snapshot{NotOpenBao: true, Address: bao.Address}, nil
+	}
 	child := bao.Child()
 	hosts := Hosts(child, HostQuery{})
 	if openbao.IsPluginNotLoaded(child.Err()) {

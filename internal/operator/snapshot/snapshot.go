@@ -43,8 +43,8 @@ type Snapshot struct {
 	AuthPath string
 	Mounts   []string // PKI mounts that the token may see
 
-	// If either of these is true, the snapshot has no hosts.
-	NoAuthMethod, PluginNotLoaded bool
+	// If one of these is true, the snapshot has no hosts.
+	NotOpenBao, NoAuthMethod, PluginNotLoaded bool
 
 	Hosts       []*Host
 	HasAllHosts bool
