@@ -36,3 +36,13 @@ func TestReference(t *testing.T) {
 		"`omen-agent help COMMAND` and `man omen-agent` show the same text. For the operator's tool, see the [omen command reference](commands-omen.md)."
 	clidoctest.CheckReference(t, cliModel(t), manPageInfo(time.Time{}), introduction, *update)
 }
+
+// kong suggests the closest spelling, and "uninstall" asks no question.
+func TestSuggestionIsNeverTheOppositeCommand(t *testing.T) {
+	for word, wantSuggestion := range map[string]bool{"install": false, "reinstall": false, "re-install": false, "seal": false, "unjoin": false, "uninstal": true, "unsael": true} {
+		code, _, stderr := runInProcess(t, word)
+		if code != exitUsage || strings.Contains(stderr, "did you mean") != wantSuggestion {
+			t.Errorf("omen-agent %s: exit code %d:\n%s", word, code, stderr)
+		}
+	}
+}

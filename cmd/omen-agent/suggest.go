@@ -11,6 +11,8 @@ func (*cli) Suggest(command, word string) string {
 		return ""
 	case word == "revoke":
 		return "only an operator can revoke certificates, with: omen quarantine HOST --revoke"
+	case word == "install", word == "reinstall":
+		return `"omen-agent join" installs the first certificates, and "omen-agent renew" replaces them`
 	case word == "list", word == "ls":
 		return "to list this host's certificates, run: omen-agent status"
 	}

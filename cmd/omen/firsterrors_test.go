@@ -35,6 +35,8 @@ func TestHabitsFromOtherToolsGetCorrectSuggestions(t *testing.T) {
 	for line, want := range map[string]string{
 		"revoke web4": "omen quarantine HOST --revoke", "list": "omen hosts", "ls": "omen hosts", "--json ls": "omen hosts",
 		"apply --dry-run": `"omen plan"`, "init --dry-run": "--commands", "remove web4 --dry-run": "asks before",
+		"unquarantine web4": `"omen enable"`, "ban web4": `"omen quarantine"`, "unapprove web4": `"omen quarantine"`,
+		"unapply": "unapply", "undeny": "undeny", "auto-seal": "auto-seal", "baseline demote": "demote",
 	} {
 		code, _, stderr := runOmen(t, strings.Fields(line)...)
 		if code != exitUsage || !strings.Contains(stderr, want) || strings.Contains(stderr, "did you mean") {

@@ -17,6 +17,10 @@ func (*cli) Suggest(command, word string) string {
 		return ""
 	case word == "revoke":
 		return "to block a host and revoke its certificates, run: omen quarantine HOST --revoke"
+	case word == "unquarantine":
+		return `"omen enable" ends a quarantine`
+	case word == "ban", word == "unapprove", word == "disable":
+		return `"omen quarantine" blocks a host, and "omen deny" bans a waiting machine`
 	case word == "list", word == "ls":
 		return "to list the hosts and their certificates, run: omen hosts"
 	case word == "--dry-run":

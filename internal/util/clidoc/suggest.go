@@ -3,7 +3,9 @@
 package clidoc
 
 import (
+	"errors"
 	"regexp"
+	"strings"
 
 	"github.com/alecthomas/kong"
 
@@ -19,16 +21,40 @@ type Suggester interface {
 
 var unknownWordPattern = regexp.MustCompile(`^(?:unexpected argument|unknown flag) ([^ ,]+)`)
 
-// suggest returns an error with the grammar's hint in place of kong's suggestion, or nil if there is no hint.
+// suggest returns an error in place of kong's, or nil if kong's error is fine. The error has the grammar's
+// hint, if there is one. It never suggests the opposite of the unknown word.
 func suggest(parser *kong.Kong, err *kong.ParseError) error {
-	suggester, ok := parser.Model.Target.Addr().Interface().(Suggester)
 	match := unknownWordPattern.FindStringSubmatch(err.Error())
-	if !ok || match == nil {
+	if match == nil {
 		return nil
 	}
-	hint := suggester.Suggest(commandPath(err.Context.Selected()), match[1])
-	if hint == "" {
-		return nil
+	message, word := match[0], match[1]
+	if suggester, ok := parser.Model.Target.Addr().Interface().(Suggester); ok {
+		if hint := suggester.Suggest(commandPath(err.Context.Selected()), word); hint != "" {
+			return errhint.Errorf(hint, "%s", message)
+		}
 	}
-	return errhint.Errorf(hint, "%s", match[0])
+	for _, suggestion := range suggestionPattern.FindAllStringSubmatch(strings.TrimPrefix(err.Error(), message), -1) {
+		if isOpposite(word, suggestion[1]) {
+			return errors.New(message)
+		}
+	}
+	return nil
+}
+
+var (
+	suggestionPattern = regexp.MustCompile(`"([^"]+)"`)
+	// negationPattern matches the prefixes that reverse a word, and repetitionPattern those that keep its meaning.
+	negationPattern   = regexp.MustCompile(`(^|-)(un|de|dis|no)-?`)
+	repetitionPattern = regexp.MustCompile(`(^|-)(re|en)-?`)
+)
+
+// isOpposite reports whether one word is the negation of the other, as "uninstall" is of "install" and of
+// "reinstall".
+func isOpposite(a, b string) bool {
+	negates := func(negative, positive string) bool {
+		stem := negationPattern.ReplaceAllString(negative, "$1")
+		return stem != negative && (stem == positive || stem == repetitionPattern.ReplaceAllString(positive, "$1"))
+	}
+	return negates(a, b) || negates(b, a)
 }
