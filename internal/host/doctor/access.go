@@ -111,14 +111,18 @@ func (env *checkEnv) describeGroup(gid int) string {
 	return gidText
 }
 
-// checkDeviceHolders warns about processes that have the raw TPM device open, because that blocks
-// the kernel's resource manager.
+// checkDeviceHolders warns about processes that hold a TPM which serves only one program at a time. The
+// kernel's resource manager is not such a TPM, and a program that has the raw device open, such as
+// tpm2-abrmd, does not block it.
 func checkDeviceHolders(_ context.Context, env *checkEnv) []Result {
 	path, isFile := env.devicePath()
 	if !isFile {
 		return notApplicable("%s is not a file, so its clients cannot be listed", env.device())
 	}
-	watchedPath := rawDevicePath(path)
+	if strings.HasPrefix(path, "/dev/tpmrm") {
+		return okResult(path, "programs can share this device")
+	}
+	watchedPath := path
 	if strings.HasPrefix(env.device(), "unix:") {
 		// Omen's programs hold this lock while they are connected to the socket.
 		watchedPath = path + ".lock"

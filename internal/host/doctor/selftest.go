@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/issuer"
@@ -39,6 +40,10 @@ type selfTest struct {
 // checkOperations returns a single result, which users publish in hardware reports. It must therefore not
 // identify the machine. The check depends on no other check, whose result would be shown too.
 func checkOperations(ctx context.Context, env *checkEnv) []Result {
+	// The environment has replaced an invalid [tpm] table with the defaults, which may name another TPM.
+	if _, err := config.LoadTPM(env.ConfigPath); err != nil {
+		return problemResult("", env.Hint(err), "%v", err)
+	}
 	env.Log.Info("testing the TPM, which changes nothing")
 	info := env.queryTPM(ctx)
 	if info.err != nil {
@@ -91,11 +96,28 @@ func (t *selfTest) run(ctx context.Context, env *checkEnv) (times []string, err 
 			return nil, errhint.Errorf("nothing was changed, so you can run the same command again", "the step %q was interrupted", step.name)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the step %q failed: %w", step.name, err)
+			return nil, fmt.Errorf("the step %q failed: %w", step.name, describeFailure(err))
 		}
 		times = append(times, fmt.Sprintf("%s %.1fs", step.name, time.Since(start).Seconds()))
 	}
 	return times, nil
+}
+
+// describeFailure replaces the messages and hints that are about a host's stored keys. The self-test uses
+// only new keys, so the same response codes cannot mean that the TPM was cleared, or that the boot has changed.
+func describeFailure(err error) error {
+	if errors.Is(err, host.ErrAuth) {
+		const hint = "nothing was changed. If the TPM's owner or endorsement hierarchy has a password, put it in a file, " +
+			"and set owner_auth_file or endorsement_auth_file in [tpm]"
+		return errhint.Errorf(hint, "%w", err)
+	}
+	if !errors.Is(err, host.ErrStorage) && !errors.Is(err, host.ErrState) {
+		return err
+	}
+	const hint = `nothing was changed, and the TPM's own keys are not affected. See "Report your result" in /usr/share/doc/omen/docs/tpms.md`
+	const rejected = "the TPM rejected a key that it has just created"
+	message := strings.NewReplacer(host.ErrStorage.Error(), rejected, host.ErrState.Error(), rejected).Replace(err.Error())
+	return errhint.Errorf(hint, "%s", message)
 }
 
 func (t *selfTest) close() error {

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -25,6 +26,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -221,4 +223,43 @@ func TestSelfTestOnHostThatHasJoined(t *testing.T) {
 	if diff := gocmp.Diff(files, h.snapshotFiles()); diff != "" {
 		t.Error(diff)
 	}
+}
+
+// Real firmware rejects parameters with the same codes that a cleared TPM returns for an old key.
+func TestSelfTestNeverClaimsThatKeysAreLost(t *testing.T) {
+	h := newHostWithTPM(t)
+	d := h.newDoctor()
+	// Like omen-agent, this function has hints of its own for errors that carry none.
+	d.Hint = func(err error) string {
+		isAboutStoredKeys := errors.Is(err, host.ErrStorage) || errors.Is(err, host.ErrState) || errors.Is(err, host.ErrAuth) || errors.Is(err, host.ErrNoRecord)
+		if isAboutStoredKeys && errhint.Of(err) == "" {
+			return "the TPM was cleared"
+		}
+		return errhint.Of(err)
+	}
+	frightening := regexp.MustCompile(`cleared|lost|another storage root|different boot`)
+	for _, command := range []tpm2.TPMCC{
+		tpm2.TPMCCCreatePrimary, tpm2.TPMCCStartAuthSession, tpm2.TPMCCCreate, tpm2.TPMCCLoad, tpm2.TPMCCSign,
+		tpm2.TPMCCCertify, tpm2.TPMCCPolicyPCR, tpm2.TPMCCPolicyOR, tpm2.TPMCCUnseal,
+	} {
+		for _, code := range []tpm2.TPMRC{tpm2.TPMRCValue, tpm2.TPMRCPolicyFail, tpm2.TPMRCBadAuth} {
+			h.tpm["device"] = quoted(h.sim.Interpose(t, func(request []byte) []byte {
+				if tpmCommandCode(request) == command {
+					return tpmsim.Refusal(uint32(code))
+				}
+				return nil
+			}))
+			d.ConfigPath = h.newDoctor().ConfigPath
+			if r := d.selfTest(t.Context(), t); r.Status != Problem || frightening.MatchString(r.Message+r.Hint) {
+				t.Errorf("command 0x%x, code 0x%x: %+v", uint32(command), uint32(code), r)
+			}
+		}
+	}
+}
+
+func TestSelfTestRejectsInvalidTPMTable(t *testing.T) {
+	h := newHostWithTPM(t)
+	h.writeFile("password", "only-a-test", 0o644)
+	h.tpm["endorsement_auth_file"] = quoted(h.path("password"))
+	h.wantResult(operationsCheck, Problem, "endorsement_auth_file")
 }

@@ -63,7 +63,7 @@ func tpmChecks() []Check {
 		},
 		{
 			Name: "tpm-holder", Area: AreaTPM, run: checkDeviceHolders,
-			Description: "No other process holds the raw TPM device open, which would block the kernel's resource manager.",
+			Description: "No other process holds a TPM that serves one program at a time, such as `/dev/tpm0` or a socket. Programs can share `/dev/tpmrm0`.",
 			Hint:        "use /dev/tpmrm0 in both programs, or stop the other program",
 		},
 		{

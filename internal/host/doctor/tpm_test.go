@@ -68,6 +68,9 @@ var tpmCheckTests = map[string]func(*testing.T){
 		}()
 		wait.For(t, 10*time.Second, "tail to open the lock file", func() bool { return len(processesWithFileOpen(lock)) > 0 })
 		h.wantResult("tpm-holder", Warning, "(tail)")
+
+		h.tpm["device"] = quoted("/dev/tpmrm0") // tpm2-abrmd holds /dev/tpm0, which blocks nothing
+		h.wantResult("tpm-holder", OK, "programs can share this device")
 	},
 	"tpm-firmware": func(t *testing.T) {
 		h := newHostWithTPM(t)
