@@ -126,17 +126,19 @@ func TestCommentAfterAddressBlocksInstallation(t *testing.T) {
 		environment            []string
 		planned                []Setting
 	}{
-		"address":                     {profile: Registrar, line: commentedIP, wantKey: "ip"},
-		"plain port":                  {profile: Registrar, line: "port = 8890 ; default", wantKey: "port"},
-		"TLS port":                    {profile: Registrar, line: "tls_port = 8891 # default", wantKey: "tls_port"},
-		"verifier's port":             {profile: Verifier, line: "port = 8881 # default", wantKey: "port"},
-		"variable for another server": {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_REGISTRAR_IP="}, wantKey: "ip"},
-		"variable":                    {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_VERIFIER_IP=0.0.0.0"}},
-		"variable of unknown value":   {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_VERIFIER_IP="}},
-		"replaced by the drop-in":     {profile: Verifier, line: commentedIP, planned: []Setting{{"ip", "0.0.0.0"}}},
-		"password":                    {profile: Verifier, line: "database_url = postgresql://keylime:a#b@db/keylime"},
-		"TOML":                        {profile: Agent, line: `ip = "192.0.2.10" # Changed from: default`},
-		"tenant":                      {profile: Tenant, line: commentedIP},
+		"address":                        {profile: Registrar, line: commentedIP, wantKey: "ip"},
+		"plain port":                     {profile: Registrar, line: "port = 8890 ; default", wantKey: "port"},
+		"TLS port":                       {profile: Registrar, line: "tls_port = 8891 # default", wantKey: "tls_port"},
+		"verifier's port":                {profile: Verifier, line: "port = 8881 # default", wantKey: "port"},
+		"variable for another server":    {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_REGISTRAR_IP="}, wantKey: "ip"},
+		"variable":                       {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_VERIFIER_IP=0.0.0.0"}},
+		"comment in an environment file": {profile: Verifier, line: "ip = 0.0.0.0", environment: []string{"KEYLIME_VERIFIER_IP=0.0.0.0 #"}, wantKey: "ip"},
+		"comment after an unknown value": {profile: Verifier, line: "ip = 0.0.0.0", environment: []string{"KEYLIME_VERIFIER_IP= #"}, wantKey: "ip"},
+		"variable of unknown value":      {profile: Verifier, line: commentedIP, environment: []string{"KEYLIME_VERIFIER_IP="}},
+		"replaced by the drop-in":        {profile: Verifier, line: commentedIP, planned: []Setting{{"ip", "0.0.0.0"}}},
+		"password":                       {profile: Verifier, line: "database_url = postgresql://keylime:a#b@db/keylime"},
+		"TOML":                           {profile: Agent, line: `ip = "192.0.2.10" # Changed from: default`},
+		"tenant":                         {profile: Tenant, line: commentedIP},
 	} {
 		root, _ := newConfigDir(t)
 		dropIn := dropInFor(InDropIn, tc.profile)

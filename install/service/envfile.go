@@ -31,7 +31,8 @@ func envFileVariables(property any) (variables []string) {
 			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // use the start of an oversized file
 				continue
 			}
-			for line := range strings.Lines(string(text)) {
+			// systemd also ends a line at a carriage return.
+			for line := range strings.Lines(strings.ReplaceAll(string(text), "\r", "\n")) {
 				name, value, found := strings.Cut(strings.TrimSpace(line), "=")
 				if found && !strings.HasPrefix(name, "#") && !strings.HasPrefix(name, ";") {
 					variables = append(variables, withholdValue(strings.TrimSpace(name), strings.TrimSpace(value)))
@@ -44,9 +45,20 @@ func envFileVariables(property any) (variables []string) {
 
 // withholdValue returns "NAME=", because the value may be a secret. The exceptions are Keylime's addresses
 // and ports, which omen-agent needs to reach the service.
+//
+// systemd keeps a trailing comment in the value, and Keylime does not start with such an address. The result
+// keeps the comment's first character, so that the check of Keylime's settings reports the comment.
 func withholdValue(name, value string) string {
-	if addressVariablePattern.MatchString(name) && addressValuePattern.MatchString(value) {
-		return name + "=" + strings.Trim(value, `"'`)
+	if !addressVariablePattern.MatchString(name) {
+		return name + "="
 	}
-	return name + "="
+	comment := ""
+	if i := strings.IndexAny(value, "#;"); i >= 0 {
+		comment = " " + value[i:i+1]
+		value = strings.TrimSpace(value[:i])
+	}
+	if !addressValuePattern.MatchString(value) {
+		return name + "=" + comment
+	}
+	return name + "=" + strings.Trim(value, `"'`) + comment
 }
