@@ -63,8 +63,8 @@ func (f pemFiles) join(flag string, warnings io.Writer) (string, error) {
 		}
 		filled = append(filled, file)
 	}
-	if len(f) == 1 {
-		return string(f[0].content), nil
+	if len(f) == 1 && len(filled) == 1 {
+		return string(filled[0].content), nil
 	}
 	var text strings.Builder
 	for _, file := range filled {

@@ -62,7 +62,7 @@ func TestInitUsesEveryPEMFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, content := range map[string]string{
 		"a": a, "b": b, "commented": "# a\n" + a, "no-newline": strings.TrimSpace(a), "der": string(block.Bytes),
-		"windows": "\ufeff" + strings.ReplaceAll(b, "\n", "\r\n"), "empty": "", "blank": "\r\n", "text": "Permission denied\n",
+		"windows": "\ufeff" + strings.ReplaceAll(b, "\n", "\r\n"), "empty": "", "blank": "\r\n", "bom": "\ufeff", "text": "Permission denied\n",
 	} {
 		must.OK(t, os.WriteFile(name, []byte(content), 0o600))
 	}
@@ -75,6 +75,8 @@ func TestInitUsesEveryPEMFile(t *testing.T) {
 		"no-newline windows": {want: a + b},
 		"a der":              {want: a + b},
 		"empty":              {wantWarning: "empty adds no certificate"},
+		"blank":              {wantWarning: "blank adds no certificate"},
+		"bom":                {wantWarning: "bom adds no certificate"},
 		"empty b":            {want: b, wantWarning: "empty adds no certificate"},
 		"a blank":            {want: a, wantWarning: "blank adds no certificate"},
 		"a text":             {wantErr: true},
