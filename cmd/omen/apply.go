@@ -75,7 +75,9 @@ func (c *applyCommand) Run(s *session) error {
 		defer s.progressMu.Unlock()
 		printProgress(s.stderr, p)
 	}
+	stopProgress := s.showReadProgress(bao)
 	plan, diff := rollout.Apply(bao, r)
+	stopProgress()
 	output.Warnings = diff.Warnings
 	if plan.Err() != nil {
 		return plan.Err()

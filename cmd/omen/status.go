@@ -71,6 +71,9 @@ func (c *statusCommand) assess(s *session) (*health.Report, error) {
 	if c.RenewToken {
 		bao.Apply(openbao.Write("auth/token/renew-self", nil))
 	}
+	if !c.Quiet {
+		defer s.showReadProgress(bao)()
+	}
 	state, err := snapshot.Read(bao, file)
 	if err != nil {
 		return nil, err

@@ -33,6 +33,9 @@ type Client struct {
 	// route a request below one of them, the client reports an error instead of a missing record.
 	mounts []string
 
+	// OnProgress, if set, is called during the reads that take long in a large fleet. Several goroutines may call it.
+	OnProgress func(Progress)
+
 	source AddressSource // origin of Address; the zero value means BAO_ADDR
 
 	api    *api.Client

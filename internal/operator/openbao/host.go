@@ -148,6 +148,7 @@ func (c *Client) Hosts() (hosts []Host) {
 	for name, fields := range list[Fields](c, c.AuthPath+"/hosts/detailed", "") {
 		if fields != nil {
 			hosts = append(hosts, c.decodeHost(name, fields))
+			c.reportProgress(Progress{Subject: "records", Done: len(hosts)})
 		}
 	}
 	return hosts

@@ -31,13 +31,14 @@ func (c *Client) Role(mount, name string) *pkirole.Role {
 // Roles reads the PKI roles in the given mounts. It calls include with the part of each role name
 // before the first dot, and skips the role if include returns false.
 func (c *Client) Roles(mounts []string, include func(host string) bool) (roles []*pkirole.Role) {
+	hostOf := func(name string) string {
+		host, _, _ := strings.Cut(name, ".")
+		return host
+	}
 	for _, mount := range mounts {
-		roles = append(roles, withoutNil(ParallelMap(c.ListKeys(mount+"/roles"), func(name string) *pkirole.Role {
-			if host, _, _ := strings.Cut(name, "."); !include(host) {
-				return nil
-			}
-			return c.Role(mount, name)
-		}))...)
+		names := slices.DeleteFunc(c.ListKeys(mount+"/roles"), func(name string) bool { return !include(hostOf(name)) })
+		read := ParallelMapHosts(c, "PKI roles", names, hostOf, func(name string) *pkirole.Role { return c.Role(mount, name) })
+		roles = append(roles, withoutNil(read)...)
 	}
 	return roles
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // A certificateRef is a serial number that a host reports, and the PKI mount that should store it.
-type certificateRef struct{ mount, serial string }
+type certificateRef struct{ host, mount, serial string }
 
 // A storedCertificate is OpenBao's record of a certificate.
 type storedCertificate struct {
@@ -23,7 +23,8 @@ type storedCertificate struct {
 
 // lookUpReported reads reported certificates in parallel. The result omits those that OpenBao does not store.
 func lookUpReported(bao *openbao.Client, refs []certificateRef) map[certificateRef]storedCertificate {
-	results := openbao.ParallelMap(refs, func(ref certificateRef) (s storedCertificate) {
+	hostOf := func(ref certificateRef) string { return ref.host }
+	results := openbao.ParallelMapHosts(bao, "certificates", refs, hostOf, func(ref certificateRef) (s storedCertificate) {
 		s.cert, s.revoked = bao.CertificateStatus(ref.mount, ref.serial)
 		return s
 	})

@@ -158,11 +158,14 @@ func (r *reader) readLoginSettings() {
 	})
 }
 
+func nameOf(h *Host) string { return h.Name }
+
 func (r *reader) readIdentities() {
 	hosts := lists.Filter(r.Hosts, (*Host).CanRenew)
 	r.DisabledIdentities = readSection(r.bao, func(bao *openbao.Client) map[string]bool {
 		disabled := map[string]bool{}
-		for i, entities := range openbao.ParallelMap(hosts, func(h *Host) []*openbao.Entity { return bao.Entities(h.Host) }) {
+		read := func(h *Host) []*openbao.Entity { return bao.Entities(h.Host) }
+		for i, entities := range openbao.ParallelMapHosts(bao, "identities", hosts, nameOf, read) {
 			disabled[hosts[i].Name] = slices.ContainsFunc(entities, func(e *openbao.Entity) bool { return e.Disabled })
 		}
 		return disabled
@@ -174,7 +177,7 @@ func (r *reader) needsBootExplained(h *Host) bool {
 }
 
 func (r *reader) readBoots(hosts []*Host) {
-	sections := openbao.ParallelMap(hosts, func(h *Host) Section[[]*openbao.BootVerdict] {
+	sections := openbao.ParallelMapHosts(r.bao, "boot states", hosts, nameOf, func(h *Host) Section[[]*openbao.BootVerdict] {
 		return readSection(r.bao, func(bao *openbao.Client) []*openbao.BootVerdict { return bao.BootVerdicts(h.Name) })
 	})
 	r.Boots = map[string]Section[[]*openbao.BootVerdict]{}
