@@ -37,6 +37,7 @@ func TestLookupFindsRevokedAndForgottenCertificates(t *testing.T) {
 		status, revokedAt    int
 		document             string
 		revoked, wantRevoked []string
+		fromProxy            bool
 		wantResent           bool
 	}{
 		"valid":                  {status: 200, document: "digest"},
@@ -45,6 +46,7 @@ func TestLookupFindsRevokedAndForgottenCertificates(t *testing.T) {
 		"renewed since":          {status: 200, revoked: []string{"00"}},
 		"forgotten":              {status: 404, document: "digest", wantResent: true},
 		"forgotten without join": {status: 404},
+		"proxy's error page":     {status: 404, document: "digest", fromProxy: true},
 	} {
 		a := newAgentWithStateDir(t.TempDir())
 		a.config = &config.Config{PKI: config.PKI{Path: "pki"}, Certificates: []config.Certificate{{Name: "absent"}, {Name: "web"}, {Name: "unstored"}}}
@@ -58,7 +60,11 @@ func TestLookupFindsRevokedAndForgottenCertificates(t *testing.T) {
 			default:
 				resent.Store(true)
 			}
-			fmt.Fprintf(w, `{"data": {"revocation_time": %d}}`, tc.revokedAt)
+			if tc.fromProxy {
+				fmt.Fprint(w, "<html>Not Found</html>")
+				return
+			}
+			fmt.Fprintf(w, `{"request_id": "1", "data": {"revocation_time": %d}}`, tc.revokedAt)
 		})
 		must.OK(t, a.updateState(func(saved *stateFile) {
 			saved.Revoked = tc.revoked
