@@ -79,7 +79,7 @@ func TestMaskedTmpfilesConfigIsOK(t *testing.T) {
 
 func TestHolderCheckNeedsRoot(t *testing.T) {
 	h := newHostWithoutTPM(t)
-	h.tpm["device"] = quoted("/dev/tpmrm0")
+	h.tpm["device"] = quoted("/dev/tpm0")
 	env := h.newDoctor().newCheckEnv()
 	defer env.close()
 	done := make(chan []Result)
