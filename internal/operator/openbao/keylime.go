@@ -25,33 +25,47 @@ func (c *Client) Keylime() *keylimestate.Fleet {
 
 // KeylimeRecord reads the Keylime record of one host. It returns the zero record if there is none. A page
 // that it cannot read stops the client.
+//
+// The plugin has no route for one record. It lists the records in pages, sorted by name, and each page starts
+// after a given name. KeylimeRecord skips to the host's place in that list, so one request usually suffices.
 func (c *Client) KeylimeRecord(host string) keylimestate.Record {
-	// The plugin has no route for one record, but lists the records by name. A prefix sorts before the name,
-	// so the pages from that prefix up to the name contain the record if it exists.
-	prefix := host[:len(host)-1]
-	path := keylimestate.Path(c.AuthPath)
-	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
-		data := c.get("read", path, url.Values{"after": {max(after, prefix)}}).Data
-		if err := c.Err(); err != nil {
+	justBeforeHost := host[:len(host)-1] // a prefix sorts before the name itself
+	nearby, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
+		if after == "" {
+			after = justBeforeHost
+		}
+		page, err := c.keylimePage(after)
+		if err != nil {
 			return nil, err
 		}
-		if len(data) == 0 {
-			return nil, fmt.Errorf("read %s: OpenBao has returned no data", path)
-		}
-		page := decode[keylimestate.Fleet](c, path, data)
 		if page.Next >= host {
-			page.Next = ""
+			page.Next = "" // the later pages have only names after the host's, so stop here
 		}
-		return &page, c.Err()
+		return page, nil
 	})
 	if err != nil {
 		c.Fail(err)
 		return keylimestate.Record{}
 	}
-	for _, h := range fleet.Hosts {
+	for _, h := range nearby.Hosts {
 		if h.Name == host {
 			return h.Record
 		}
 	}
 	return keylimestate.Record{}
+}
+
+// keylimePage reads the page of Keylime records that starts after the given name. An empty response is an
+// error, so that it is not mistaken for a host without a violation.
+func (c *Client) keylimePage(after string) (*keylimestate.Fleet, error) {
+	path := keylimestate.Path(c.AuthPath)
+	data := c.get("read", path, url.Values{"after": {after}}).Data
+	if err := c.Err(); err != nil {
+		return nil, err
+	}
+	if len(data) == 0 {
+		return nil, fmt.Errorf("read %s: OpenBao has returned no data", path)
+	}
+	page := decode[keylimestate.Fleet](c, path, data)
+	return &page, c.Err()
 }
