@@ -18,46 +18,80 @@ const (
 )
 
 // checkLimits rejects a file that is nested too deeply or has overlong lines or tokens. It must run
-// before the TOML library sees the file.
+// before the TOML library sees the file, so it splits the text into tokens itself. It needs only to tell
+// brackets and dots from the text in strings and comments, and it stops at the first error.
 func (p *parser) checkLimits(text string) {
 	depth := 0
 	for i, line := range strings.Split(blankMultilineStrings(text), "\n") {
-		if len(line) >= maxLineLength && len(p.ErrorList) == 0 {
-			p.Add(i+1, "split the line", "line is longer than %d bytes", maxLineLength)
+		if len(p.ErrorList) > 0 {
+			return
 		}
-		for dots := 0; len(p.ErrorList) == 0; {
-			match := tokenPattern.FindStringIndex(line)
-			if match == nil {
-				break
-			}
-			switch token := line[match[0]:match[1]]; token {
-			case "[", "{":
-				depth++
-			case "]", "}":
-				depth--
-			case ".":
-				dots++
-			case `"`, `'`, `"""`, `'''`:
-				p.Add(i+1, "close the string. A string with several lines needs triple quotes", "missing closing quote")
-			default:
-				if len(token) > maxTokenLength && token[0] != '#' {
-					p.Add(i+1, "", "key or value is longer than %d bytes", maxTokenLength)
-				}
-			}
-			line = line[match[1]:]
-			if depth > maxDepth || dots > maxDepth {
-				p.Add(i+1, "write [host.NAME], with the host's profiles below it", "more than %d nested tables or lists", maxDepth)
-			}
-		}
+		depth = p.checkLine(i+1, line, depth)
 	}
 }
 
-// tokenPattern matches a comment, a single-line quoted string, a bare word, a bracket or a dot.
-// Triple quotes and unterminated quotes match as separate tokens.
-var tokenPattern = regexp.MustCompile(`#.*|"""|'''|"(?:[^"\\]|\\.)*"|'[^']*'|[^"'#\[\]{}., \t=\r\n]+|["'\[\]{}.]`)
+// checkLine checks one line. A list may span lines, so checkLine takes the number of open brackets before
+// the line, and returns the number after the line.
+func (p *parser) checkLine(number int, line string, depth int) int {
+	if len(line) >= maxLineLength {
+		p.Add(number, "split the line", "line is longer than %d bytes", maxLineLength)
+		return depth
+	}
+	dots := 0 // each dot in a key opens a table, as in a.b.c = 1
+	for _, token := range tokenPattern.FindAllString(line, -1) {
+		switch token {
+		case "[", "{":
+			depth++
+		case "]", "}":
+			depth--
+		case ".":
+			dots++
+		case `"`, `'`, `"""`, `'''`:
+			p.Add(number, "close the string. A string with several lines needs triple quotes", "missing closing quote")
+			return depth
+		}
+		isComment := token[0] == '#'
+		if len(token) > maxTokenLength && !isComment {
+			p.Add(number, "", "key or value is longer than %d bytes", maxTokenLength)
+			return depth
+		}
+		if depth > maxDepth || dots > maxDepth {
+			p.Add(number, "write [host.NAME], with the host's profiles below it", "more than %d nested tables or lists", maxDepth)
+			return depth
+		}
+	}
+	return depth
+}
 
-// stringPattern matches a comment or a string of any kind.
-var stringPattern = regexp.MustCompile(`#.*|"""(?s:[^\\]|\\.)*?"{3,5}|'''(?s:.)*?'{3,5}|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'`)
+// The elements of TOML's syntax, as regular expressions. A basic string has double quotes and backslash
+// escapes. A literal string has single quotes and no escapes.
+const (
+	tomlComment       = `#.*`
+	tomlBasicString   = `"(?:[^"\\\n]|\\.)*"`
+	tomlLiteralString = `'[^'\n]*'`
+	tomlBareWord      = `[^"'#\[\]{}., \t=\r\n]+`
+	tomlBracketOrDot  = `[\[\]{}.]`
+
+	// A multi-line string may end with up to two quotes of its own, directly before the closing three.
+	tomlMultilineBasicString   = `"""(?s:[^\\]|\\.)*?"{3,5}`
+	tomlMultilineLiteralString = `'''(?s:.)*?'{3,5}`
+
+	tomlTripleQuote = `"""|'''`
+	tomlQuote       = `["']`
+)
+
+// tokenPattern matches the next token of a line whose complete multi-line strings have been removed. A
+// quote that matches on its own therefore starts a string that is never closed.
+var tokenPattern = firstMatchOf(tomlComment, tomlTripleQuote, tomlBasicString, tomlLiteralString, tomlBareWord, tomlBracketOrDot, tomlQuote)
+
+// stringPattern matches a string of any kind. It also matches a comment, so that a quote in a comment starts
+// no string.
+var stringPattern = firstMatchOf(tomlComment, tomlMultilineBasicString, tomlMultilineLiteralString, tomlBasicString, tomlLiteralString)
+
+// firstMatchOf returns an expression that tries the alternatives in the given order.
+func firstMatchOf(alternatives ...string) *regexp.Regexp {
+	return regexp.MustCompile(strings.Join(alternatives, "|"))
+}
 
 // blankMultilineStrings replaces each multi-line string with its line breaks. Such a string is never a key.
 func blankMultilineStrings(text string) string {
