@@ -92,7 +92,7 @@ func (a Attack) CheckResponse(resp *Response, pinned bool) error {
 		return errors.New("got in")
 	case isPresent(resp.Data):
 		return fmt.Errorf("got %s", resp.Data)
-	case got == "" || got != want && !slices.Contains(a.Also, got):
+	case got == "" || (got != want && !slices.Contains(a.Also, got)):
 		return fmt.Errorf("want rule %s: %w", want, &RefusedError{Answer: resp})
 	case resp.Status != got.Status():
 		return fmt.Errorf("want HTTP %d: %w", got.Status(), &RefusedError{Answer: resp})

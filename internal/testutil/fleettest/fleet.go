@@ -67,7 +67,7 @@ func (s *Server) NewFleet(t testing.TB) *Fleet {
 // namespaceFor converts a test name to a valid namespace name.
 func namespaceFor(testName string) string {
 	return strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
+		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') {
 			return r
 		}
 		return '-'

@@ -73,7 +73,7 @@ func DiffOutput(sample, output string) []string {
 			continue
 		}
 		index := slices.IndexFunc(remaining, func(output string) bool { return lineMatches(line, output) })
-		if index < 0 || index > 0 && !maySkip {
+		if index < 0 || (index > 0 && !maySkip) {
 			return []string{fmt.Sprintf("sample %q, got %q", line, remaining)}
 		}
 		remaining = remaining[index+1:]

@@ -117,7 +117,7 @@ func stripParamNames(s *types.Signature, leading ...*types.Var) *types.Signature
 func (g *generator) useConst(name string, c *types.Const) {
 	text, _ := g.typeString(types.Default(c.Type()))
 	g.add("func _() { x := %s; var _ *%s = &x }", name, text)
-	if c.Val().Kind() == constant.String && !strings.HasSuffix(name, "Hint") || strings.HasSuffix(text, ".TPMHandle") {
+	if (c.Val().Kind() == constant.String && !strings.HasSuffix(name, "Hint")) || strings.HasSuffix(text, ".TPMHandle") {
 		g.add("var _ = map[bool]string{%s == %s: \"as it was\", false: \"another value\"}", name, c.Val().ExactString())
 	}
 }

@@ -25,7 +25,7 @@ func Copy(t *testing.T, source string) string {
 	check(t, err)
 	for name := range strings.SplitSeq(strings.Trim(string(names), "\x00"), "\x00") {
 		info, err := os.Lstat(filepath.Join(source, name))
-		if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
+		if errors.Is(err, fs.ErrNotExist) || (err == nil && !info.Mode().IsRegular()) {
 			continue // skip deleted files and symlinks
 		}
 		check(t, err)
