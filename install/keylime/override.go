@@ -19,8 +19,8 @@ var (
 	// ErrOverridden means that another file or an environment variable overrides a setting of the
 	// drop-in.
 	ErrOverridden = errors.New("setting is overridden")
-	// ErrMalformed means that a file has a syntax error that prevents the component from starting.
-	ErrMalformed = errors.New("this file prevents Keylime from starting")
+	// ErrMalformed means that a file or a variable has a syntax error that prevents the component from starting.
+	ErrMalformed = errors.New("a syntax error prevents Keylime from starting")
 	// ErrIgnored means that Keylime silently ignores a file or a part of it.
 	ErrIgnored = errors.New("not read by Keylime")
 	// ErrStray means that Keylime reads a file whose name suggests that it is hidden or a backup.

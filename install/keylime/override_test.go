@@ -151,8 +151,12 @@ func TestCommentAfterAddressBlocksInstallation(t *testing.T) {
 		if isBlocked := BlockingError(findings) != nil; isBlocked != (tc.wantKey != "") {
 			t.Errorf("%s: got %v", name, findings)
 		}
-		if tc.wantKey != "" && !hasFinding(findings, component+".conf", tc.wantKey, ErrMalformed) {
-			t.Errorf("%s: got %v, want the file and the key %s", name, findings, tc.wantKey)
+		wantSource := component + ".conf"
+		if strings.Contains(strings.Join(tc.environment, " "), "#") {
+			wantSource = "KEYLIME_VERIFIER_IP"
+		}
+		if tc.wantKey != "" && !hasFinding(findings, wantSource, tc.wantKey, ErrMalformed) {
+			t.Errorf("%s: got %v, want %s and the key %s", name, findings, wantSource, tc.wantKey)
 		}
 	}
 }
