@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/big"
 	"net/http"
@@ -241,20 +242,24 @@ func TestCrossCertificateIsServedOnlyWhileUseful(t *testing.T) {
 }
 
 func TestPollKeepsOldRootForUnreadableMount(t *testing.T) {
+	const noRoute = `{"errors": ["no handler for route"]}`
 	p := newTestPKI(t)
 	for name, tc := range map[string]struct {
 		status         int
+		body           string
 		hasCertificate bool
 		want           string
 	}{
-		"unused mount is missing": {http.StatusNotFound, false, "new"},
-		"used mount is missing":   {http.StatusNotFound, true, "old new"},
-		"mount fails":             {http.StatusInternalServerError, false, "old new"},
+		"unused mount is missing": {http.StatusNotFound, noRoute, false, "new"},
+		"used mount is missing":   {http.StatusNotFound, noRoute, true, "old new"},
+		"proxy hides the mount":   {http.StatusNotFound, "<html>Not Found</html>", false, "old new"},
+		"mount fails":             {http.StatusInternalServerError, `{"errors": ["internal error"]}`, false, "old new"},
 	} {
 		var published atomic.Value
 		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/v1/pki/ca_chain" {
 				w.WriteHeader(tc.status)
+				io.WriteString(w, tc.body)
 				return
 			}
 			w.Write(issuer.EncodeCertificates(published.Load().(chain)))

@@ -101,7 +101,8 @@ func (cases initCases) run(t *testing.T, common ...func(*initFixture)) {
 func TestInitChecksServer(t *testing.T) {
 	initCases{
 		"complete setup":      {nil, noSteps, ""},
-		"not initialized":     {func(f *initFixture) { f.status.Initialized = false }, "is not initialized", ""},
+		"not initialized":     {func(f *initFixture) { f.status = ServerStatus{Seal: "shamir"} }, "is not initialized", ""},
+		"another server":      {func(f *initFixture) { f.status = ServerStatus{} }, "not from OpenBao", "is not initialized"},
 		"sealed":              {func(f *initFixture) { f.status.Sealed = true }, "is sealed", ""},
 		"no plugin directory": {func(f *initFixture) { f.pluginDir = "" }, "has no plugin directory", ""},
 		"another auth method": {func(f *initFixture) { f.auth["tpm/"] = openbao.Mount{Type: "userpass"} }, "a mount of type userpass", ""},
