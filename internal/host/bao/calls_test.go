@@ -203,6 +203,13 @@ func TestHealth(t *testing.T) {
 	}
 }
 
+func TestHealthOfAnotherServiceIsAnError(t *testing.T) {
+	other := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) { respond(w, map[string]any{"status": "ok"}) })
+	if h := newClientForNodes(t, other).Health(t.Context())[0]; h.Err == nil || h.Err.Kind != KindBadResponse {
+		t.Errorf("got %+v", h)
+	}
+}
+
 func TestCancelDuringCooldown(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	n := newFakeNode(t, func(w http.ResponseWriter, r *http.Request) {

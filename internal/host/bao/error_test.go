@@ -333,21 +333,23 @@ func TestForeignResponseIsNamedForEveryRequest(t *testing.T) {
 	bodies := []string{"", "Forbidden", "<html>Not Found</html>", `{"message":"no Route matched"}`, `{"errors":[{"code":1}]}`}
 	for status, wantKind := range map[int]Kind{302: KindRedirect, 400: KindRejected, 401: KindRejected, 403: KindDenied, 404: KindRejected, 429: KindBusy} {
 		for _, body := range bodies {
-			client := newClientForNodes(t, newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
+			proxy := newFakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Location", "https://sso.example.test/login")
 				w.WriteHeader(status)
 				_, _ = w.Write([]byte(body))
-			})).WithoutRetries()
-			node := client.Nodes()[0]
+			})
+			// A client skips a node that has just failed, so each request needs a new client.
+			client := func() *Client { return newClientForNodes(t, proxy) }
+			node := client().Nodes()[0]
 			session := &Session{Node: node, Expiry: time.Now().Add(time.Minute)}
-			errs := map[string]error{"health": client.Health(t.Context())[0].Err}
-			_, _, errs["challenge"] = client.Challenge(t.Context(), challengeRequest())
-			_, errs["login"] = client.Login(t.Context(), node, loginRequest(node))
-			_, errs["sign"] = client.Sign(t.Context(), session, "pki", "a.server", nil, time.Hour)
-			_, errs["role"] = client.ReadPKIRole(t.Context(), session, "pki", "a.server")
-			_, errs["secret"] = client.ReadValues(t.Context(), session, "shared", "a")
-			_, errs["chain"] = client.CAChain(t.Context(), "pki")
-			_, errs["certificate"] = client.LookUpCertificate(t.Context(), "pki", "01")
+			errs := map[string]error{"health": client().Health(t.Context())[0].Err}
+			_, _, errs["challenge"] = client().Challenge(t.Context(), challengeRequest())
+			_, errs["login"] = client().Login(t.Context(), node, loginRequest(node))
+			_, errs["sign"] = client().Sign(t.Context(), session, "pki", "a.server", nil, time.Hour)
+			_, errs["role"] = client().ReadPKIRole(t.Context(), session, "pki", "a.server")
+			_, errs["secret"] = client().ReadValues(t.Context(), session, "shared", "a")
+			_, errs["chain"] = client().CAChain(t.Context(), "pki")
+			_, errs["certificate"] = client().LookUpCertificate(t.Context(), "pki", "01")
 			_, errs["join"] = FetchPinned(t.Context(), node.Address, "auth/tpm/join/a", "a", 1000)
 			for request, err := range errs {
 				e := asError(t, err)
@@ -374,7 +376,7 @@ func TestOpenBaosOwnResponsesAndGatewayErrorsAreNotForeign(t *testing.T) {
 			w.Header().Set("Location", "https://active.example.test:8200"+r.URL.Path)
 			w.WriteHeader(tc.status)
 			_, _ = w.Write([]byte(tc.body))
-		})).WithoutRetries()
+		}))
 		if _, _, err := client.Challenge(t.Context(), challengeRequest()); err == nil || IsForeign(err) {
 			t.Errorf("HTTP %d %q: %v", tc.status, tc.body, err)
 		}

@@ -37,8 +37,12 @@ func (c *Client) Health(ctx context.Context) []Health {
 func (c *Client) nodeHealth(ctx context.Context, node Node) Health {
 	call := c.newCall(opHealth, node)
 	response, err := call.apiClient(Token{}).Sys().HealthWithContext(call.withTrace(ctx))
-	if err != nil {
+	// The library takes HTTP 429 for a standby node's response, although it has asked standby nodes for 299.
+	if err != nil || call.status >= 400 {
 		return Health{Node: node, Err: call.classify(err)}
+	}
+	if !response.Initialized && response.ServerTimeUTC == 0 { // even a new OpenBao sends its time
+		return Health{Node: node, Err: call.newError(KindBadResponse, "the response is not from OpenBao")}
 	}
 	return Health{
 		Node:        node,
