@@ -44,6 +44,7 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 		a.updateStateOrWarn(func(saved *stateFile) { a.loadAppliedConfig(saved, current) })
 	}
 	a.history.forgetResolvedCauses(desired, s)
+	a.history.loadRenewBy(s.saved.Record)
 	s.history = a.history
 	s.Next = planRenewal(desired, s, a.now())
 	if ctx.Err() == nil { // after a cancellation, the probe results are unreliable
@@ -54,6 +55,17 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 		}
 	}
 	return s, s.Err
+}
+
+// loadRenewBy takes over OpenBao's deadline from a renewal by another process, such as a manual command or
+// the daemon before a reboot. It takes each stored deadline only once, because the state file keeps an old
+// deadline if the disk is not writable. After a failure, the retry keeps the deadline that it has.
+func (h *history) loadRenewBy(saved Record) {
+	if saved.Failure != nil || saved.RenewBy.Equal(h.storedRenewBy) {
+		return
+	}
+	h.storedRenewBy = saved.RenewBy
+	h.renewBy = saved.RenewBy
 }
 
 // forgetResolvedCauses resets the hourly renewal limit for each certificate whose CAs or names are

@@ -52,6 +52,19 @@ func wantDue(t *testing.T, a *Agent, cause Cause, certificates ...string) *State
 	return s
 }
 
+// "omen-agent status" shows OpenBao's deadline from the state file, so the daemon must keep that deadline too.
+func TestDaemonKeepsDeadlineOfAnotherProcess(t *testing.T) {
+	a, _ := newAgentWithInstalledSets(t)
+	wantDue(t, a, "")
+	passed := a.now().Add(-time.Minute)
+	must.OK(t, a.updateState(func(saved *stateFile) { saved.RenewBy = passed }))
+	wantDue(t, a, "", "tenant", "web", "other") // the deadline counts as a regular renewal
+
+	// After a renewal that could not be saved, the old deadline must not cause another renewal.
+	a.history.renewBy = a.now().Add(time.Hour)
+	wantDue(t, a, "")
+}
+
 func TestDaemonDoesNotUndoManualRenewal(t *testing.T) {
 	daemonAgent, _ := newAgentWithInstalledSets(t)
 	manualAgent := newRestartedAgent(daemonAgent, "b")

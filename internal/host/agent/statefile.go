@@ -162,6 +162,7 @@ type history struct {
 	needsRetry        map[string]bool          // certificates that the last renewal failed to install
 	lastRenewed       map[Reason]time.Time     // time of the last renewal for each certificate and cause
 	renewBy           time.Time                // OpenBao's deadline for the next login; zero if there is no deadline
+	storedRenewBy     time.Time                // that deadline as last read from the state file
 	probeFailingSince map[string]time.Time     // time of the first failed probe, keyed by certificate name
 	loggedAlarms      map[alarmKey]alarm.Level // level at which each active alarm was logged
 
