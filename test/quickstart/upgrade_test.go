@@ -7,6 +7,7 @@ package quickstart
 import (
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -29,7 +30,7 @@ func newReleasedFleet(t *testing.T, commit string) releasedFleet {
 	tools, err := testnet.FindTools()
 	must.OK(t, err)
 	var binds []string
-	for _, release := range []string{releases.V02a, releases.V02b, releases.Preview1, releases.Preview2, releases.Preview3} {
+	for _, release := range []string{releases.V02a, releases.V02b, releases.Preview1, releases.Preview2, releases.Preview3, releases.Previous} {
 		build := exec.Command(filepath.Join(tools.Module, "test/setup/released-packages.sh"), release)
 		build.Stderr = t.Output()
 		dir, err := build.Output()
@@ -68,16 +69,17 @@ func (f releasedFleet) restartOpenBao() {
 // step, with a restart of OpenBao in between.
 func (f releasedFleet) upgrade() {
 	f.bao.t.Helper()
+	old := regexp.QuoteMeta(strings.TrimPrefix(f.web.mustRun("omen-agent version"), "omen-agent "))
 	f.install(".")
 	f.restartOpenBao()
 	f.web.mustRun("omen-agent login")
 
 	version := strings.TrimPrefix(f.bao.mustRun("omen version"), "omen ")
-	f.bao.runAndMatch("0", "omen init --yes", "upgrade the plugin of auth/tpm from v0.2.0 to "+version)
+	f.bao.runAndMatch("0", "omen init --yes", "upgrade the plugin of auth/tpm from "+old+" to "+version)
 	f.restartOpenBao()
 	f.web.mustRun("omen-agent login")
 
-	f.bao.runAndMatch("0", "omen apply --yes --package omen-agent_*.deb", `^web3 +upgraded omen-agent v0.2.0 → `)
+	f.bao.runAndMatch("0", "omen apply --yes --package omen-agent_*.deb", "^web3 +upgraded omen-agent "+old+" → ")
 	f.bao.runAndMatch("0", "omen apply --yes --package omen-agent_*.deb", "no host gets the package")
 	f.web.runAndMatch("0", "omen-agent version", "^omen-agent "+version+"$")
 	f.restartOpenBao()
@@ -87,7 +89,7 @@ func (f releasedFleet) upgrade() {
 }
 
 func TestUpgradeFromReleasedPackages(t *testing.T) {
-	for _, commit := range []string{releases.V02a, releases.V02b} {
+	for _, commit := range []string{releases.V02a, releases.V02b, releases.Previous} {
 		t.Run(commit, func(t *testing.T) { newReleasedFleet(t, commit).upgrade() })
 	}
 }
@@ -95,7 +97,13 @@ func TestUpgradeFromReleasedPackages(t *testing.T) {
 // If a new agent considered the installed certificates outdated, a fleet-wide upgrade would renew
 // all certificates and reload all services at once.
 func TestAgentUpgradeRenewsNothing(t *testing.T) {
-	web := newReleasedFleet(t, releases.V02b).web
+	for _, commit := range []string{releases.V02b, releases.Previous} {
+		t.Run(commit, func(t *testing.T) { checkAgentUpgradeRenewsNothing(t, commit) })
+	}
+}
+
+func checkAgentUpgradeRenewsNothing(t *testing.T, commit string) {
+	web := newReleasedFleet(t, commit).web
 	const agentPID = "systemctl show --value --property=MainPID omen-agent.service"
 	before := web.nginxState()
 	oldPID := web.mustRun(agentPID)
@@ -156,7 +164,13 @@ func TestUnchangedFleetFileRenewsNothing(t *testing.T) {
 }
 
 func TestUpgradeWithUnchangedFilePlansNothing(t *testing.T) {
-	f := newReleasedFleet(t, releases.Preview3)
+	for _, commit := range []string{releases.Preview3, releases.Previous} {
+		t.Run(commit, func(t *testing.T) { checkUpgradePlansNothing(t, commit) })
+	}
+}
+
+func checkUpgradePlansNothing(t *testing.T, commit string) {
+	f := newReleasedFleet(t, commit)
 	f.bao.WriteFile("/root/fleet.toml", `server = "https://bao.example.test:8200"
 [host.web3]
 ttl = "7d"

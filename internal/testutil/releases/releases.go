@@ -12,3 +12,7 @@ const (
 	Preview3 = "7df3ca72"
 	Preview4 = "887f97e8"
 )
+
+// Previous is the newest released build, Preview 7. Each release replaces it, here and in test/long.sh. The
+// builds above stay only while a test needs their particular behavior.
+const Previous = "d7c4da6e"
