@@ -62,6 +62,28 @@ func TestClusterRestorePage(t *testing.T) {
 	wantServed(t, f.bao.mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
 
+// TestLostQuorumPage loses the active node and one standby. The other standby must keep the hosts and a change
+// that no snapshot has.
+func TestLostQuorumPage(t *testing.T) {
+	f, standbys := startClusterFleet(t)
+	survivor := standbys[0]
+	root := f.bao.mustRun("omen ca --pem")
+	f.bao.mustRun("omen quarantine --yes web4")
+	survivor.waitForMessage("bao read -field=state auth/tpm/host/web4", "quarantined")
+	f.bao.mustRun("systemctl kill --signal=KILL openbao.service; systemctl stop openbao.service")
+	standbys[1].mustRun("systemctl kill --signal=KILL openbao.service; systemctl stop openbao.service")
+
+	f.run(t, page{
+		path:   "docs/outages.md#recover-a-cluster-that-has-lost-its-quorum",
+		values: map[string]string{"UNSEAL_KEY": f.bao.unsealKey},
+		events: map[string]func(*pageRun){"survivorListens": func(*pageRun) { survivor.waitForMessage("bao status", "Sealed") }},
+	}, survivor.forTest(t))
+
+	f.web3.mustRun("omen-agent renew")
+	wantServed(t, root, "web3", "web3.example.test")
+	f.web4.waitForMessage("omen-agent renew", "host-disabled")
+}
+
 // restartStandby follows the manual's step for a standby, which the manual calls bao2.
 func restartStandby(t *testing.T, f *pageFleet, standby *debianHost) {
 	t.Helper()
@@ -94,11 +116,12 @@ func startClusterFleet(t *testing.T) (f *pageFleet, standbys []*debianHost) {
 	return f, standbys
 }
 
-// startStandby boots another OpenBao node, and joins it to the node bao.
+// startStandby boots another OpenBao node, and joins it to the node bao. Like the server in the manual, the node
+// has no node_id, and keeps its storage in /opt/openbao/data.
 func startStandby(t *testing.T, f *pageFleet, name string) *debianHost {
 	t.Helper()
 	h := newHost(t, f.tools, name, must.Get(baotest.FindBao())(t)+":/usr/bin/bao")
-	rename := strings.NewReplacer("//bao.", "//"+name+".", `"bao"`, `"`+name+`"`)
+	rename := strings.NewReplacer("//bao.", "//"+name+".", `node_id = "bao"`, "", "/var/lib/openbao", "/opt/openbao/data")
 	for _, path := range []string{
 		"/etc/openbao/openbao.hcl", "/etc/openbao/tls.crt", "/etc/openbao/tls.key", "/etc/openbao-ca.pem",
 		"/etc/systemd/system/openbao.service", "/root/.profile",
@@ -106,7 +129,7 @@ func startStandby(t *testing.T, f *pageFleet, name string) *debianHost {
 		h.WriteFile(path, rename.Replace(f.bao.mustRun("cat "+path))+"\n")
 	}
 	h.boot()
-	h.mustRun("dpkg -i packages/openbao-plugin-auth-tpm_*_amd64.deb && mkdir /var/lib/openbao && systemctl start openbao.service")
+	h.mustRun("dpkg -i packages/openbao-plugin-auth-tpm_*_amd64.deb && mkdir -p /opt/openbao/data && systemctl start openbao.service")
 	h.waitForMessage("bao status", "Initialized")
 	h.mustRun("bao operator raft join -leader-ca-cert=@$BAO_CACERT https://bao.example.test:8200")
 	h.mustRun("bao operator unseal " + f.bao.unsealKey)

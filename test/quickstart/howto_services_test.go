@@ -176,6 +176,11 @@ func (f *pageFleet) followLifetimeGuide(t *testing.T) {
 			t.Errorf("the certificate of %s lasts %s, want %s", name, lifetime, want)
 		}
 	}
+	// The guide has also set renew_after, which omen must not take for drift.
+	f.bao.forTest(t).mustRun("omen plan && omen apply --yes")
+	f.bao.forTest(t).runAndMatch("0", "bao read -field=renew_after auth/tpm/role/omen", "^14400$")
+	f.web3.forTest(t).runAndMatch("0", "omen-agent status --json", `"renew_by": *"2`)
+	f.bao.forTest(t).mustRun("bao write auth/tpm/role/omen renew_after=0 && omen renew web3")
 }
 
 // followContainersGuide runs the steps that precede the start of the container. These hosts cannot
