@@ -164,8 +164,9 @@ not, it rolls back.
 exist. It prints what a real run would renew and reload, and fails with the same exit codes. The requests
 carry an invalid signature, so no certificate is issued. The renewal schedule and the alarms do not change.
 
-A dry run does not fetch secrets, and cannot tell whether a service will accept its new certificate. OpenBao
-records its login like any other.
+A dry run does not fetch secrets, and cannot tell whether a service will accept its new certificate. It also
+does not check the CA's constraints on names, path length and key usage, which need an issued certificate.
+OpenBao records its login like any other.
 
 You rarely need to run this command, because omen-agent.service renews automatically. If a renewal fails, run
 "omen-agent doctor".`
