@@ -173,6 +173,12 @@ func FuzzObserve(f *testing.F) {
 		}
 		values, digest := replayQuote(t, raw, defaultSelection)
 		state, err := Observe(defaultSelection, values, digest, raw)
+		if reason, _ := defaultSelection.Unmeasured(values); reason != "" {
+			if err == nil {
+				t.Fatalf("the log was accepted, although %s", reason)
+			}
+			return
+		}
 		must.OK(t, err)
 		text, err := json.Marshal(state)
 		if err != nil || len(text) > 32<<10 {
