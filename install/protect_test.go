@@ -110,6 +110,38 @@ func TestDroppedNameKeepsForeignFile(t *testing.T) {
 	h.checkContent(webLiveDir+"both.pem", siteContent)
 }
 
+// Only Keylime's directory gets an original file back under a name that a renewal drops.
+func TestDroppedNameDoesNotRestoreOriginalKey(t *testing.T) {
+	h := newTestHost(t)
+	h.write(webLiveDir+"both.pem", originalKey, 0o600)
+	item := h.webItem()
+	item.Files.Combined = "both.pem"
+	must.OK(t, h.renew(item))
+	must.OK(t, h.renew(h.webItem()))
+	h.checkExists(webLiveDir+"both.pem", false)
+}
+
+// Every user can enter Keylime's live directory, so an original file has a stricter mode there.
+func TestRollbackRestoresModeOfOtherOriginalFile(t *testing.T) {
+	h := newTestHost(t)
+	h.writeUsableManualSetup()
+	h.write("etc/keylime/certs/notes.txt", "notes", 0o600)
+	must.OK(t, os.Chmod(h.path("etc/keylime/certs/notes.txt"), 0o664))
+	const notes = keylimeLiveDir + "/notes.txt"
+	must.OK(t, h.renew(h.allItems()...))
+	if mode, _ := h.modeAndOwner(notes); mode != 0o644 {
+		t.Errorf("beside the managed files: mode %o", mode)
+	}
+	must.OK(t, h.installPrevious(h.allItems()...))
+	if mode, _ := h.modeAndOwner(notes); mode != 0o664 {
+		t.Errorf("after the rollback: mode %o", mode)
+	}
+	must.OK(t, h.renew(h.allItems()...))
+	if mode, _ := h.modeAndOwner(notes); mode != 0o644 {
+		t.Errorf("after the next renewal: mode %o", mode)
+	}
+}
+
 func TestNotesNameEachReplacedFile(t *testing.T) {
 	h := newTestHost(t)
 	for _, name := range []string{"web.key", "ca.crt"} { // before and after the first installation

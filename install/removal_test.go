@@ -213,6 +213,16 @@ func TestUninstallRestoresOnlyOperatorsDropIn(t *testing.T) {
 	}
 }
 
+func TestUninstallRestoresOperatorsDropInIfManagedDropInIsGone(t *testing.T) {
+	const dropIn = "etc/keylime/tenant.conf.d/" + keylime.DropInFile
+	h := newTestHost(t)
+	h.write(dropIn, "[tenant]\n", 0o644)
+	must.OK(t, h.renew(h.tenantItem()))
+	h.remove(dropIn)
+	must.Get(h.installer.Uninstall(t.Context(), []Item{h.tenantItem()}))(t)
+	h.checkContent(dropIn, "[tenant]\n")
+}
+
 func TestUninstallRestoresDropInWrittenAfterRollback(t *testing.T) {
 	const dropIn = "etc/keylime/tenant.conf.d/" + keylime.DropInFile
 	h := newTestHost(t)

@@ -107,6 +107,18 @@ func TestEnableResetsFailedAttestation(t *testing.T) {
 	}
 }
 
+// Omen does not add the agent of a host without settings, so there is nothing to reset.
+func TestEnableLeavesFailureOfUnmanagedAgent(t *testing.T) {
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
+	f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{newKeylimeUpdate(2, false, keylimestate.Failing)}})
+	f.write("host/h2/quarantine", nil)
+	f.write("host/h2/enable", nil)
+	if h := f.readKeylime(t).Hosts[0]; h.Settings != nil || h.Status.State != keylimestate.Failing {
+		t.Errorf("got %+v", h)
+	}
+}
+
 func TestKeylimePollGoesStale(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	now := setUpControllerFleet(t, f)

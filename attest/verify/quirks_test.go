@@ -136,6 +136,17 @@ func TestCheckEKHandlesVendorQuirks(t *testing.T) {
 	}
 }
 
+// crypto/x509 would report only an unhandled critical extension.
+func TestCheckEKNamesFaultOfCriticalSubjectAltName(t *testing.T) {
+	ca := newTestCA(t, elliptic.P256())
+	withoutModel := subjectAltName(t, true, directoryName(t, tpmManufacturer, tpmVersion))
+	der := ca.issueEK(t, newFixture(t).tpm.EK.Public(), func(x *x509.Certificate) { x.ExtraExtensions = []pkix.Extension{withoutModel} })
+	_, err := verify.CheckEK(der, nil, mustParseRoots(t, string(toPEM(ca.certificate))), time.Now())
+	if err == nil || !strings.Contains(err.Error(), "subjectAltName") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func marshalSingleRDN(t *testing.T, attributes ...attribute) []byte {
 	t.Helper()
 	var set []byte

@@ -58,6 +58,27 @@ func TestDropInsBelongToRoot(t *testing.T) {
 	checkOwners(t, confDir+".moved", map[string]string{".": "4711:4711 750"})
 }
 
+func TestDropInDirectoryKeepsSitesOwnerAndMode(t *testing.T) {
+	testenv.Require(t, testenv.Root())
+	dropIn := dropInFor(InDropIn, Agent)
+	dropIn.UID = keylimeID
+	dropIn.GID = keylimeID
+
+	root, dir := newConfigDir(t)
+	createdBySite := filepath.Join(dir.Path(), "agent.conf.d")
+	must.OK(t, os.Mkdir(createdBySite, 0o700))
+	must.OK(t, os.Chown(createdBySite, keylimeID, keylimeID))
+	must.Get(prepareAndApply(root, dir, dropIn))(t)
+	checkOwners(t, createdBySite, map[string]string{".": "4711:4711 700"})
+
+	root, dir = newConfigDir(t)
+	must.Get(prepareAndApply(root, dir, dropIn))(t)
+	createdByOmen := filepath.Join(dir.Path(), "agent.conf.d")
+	must.OK(t, os.Chmod(createdByOmen, 0o755))
+	must.Get(prepareAndApply(root, dir, dropIn))(t)
+	checkOwners(t, createdByOmen, map[string]string{".": "0:4711 755"})
+}
+
 func TestShippedTmpfilesReturnConfigurationToRoot(t *testing.T) {
 	testenv.Require(t, testenv.Root(), testenv.Program("systemd-tmpfiles"))
 	root, dir := newConfigDir(t)

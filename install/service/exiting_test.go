@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -36,5 +37,24 @@ func TestExitingListenerIsNotPortConflict(t *testing.T) {
 	_ = command.Wait() // returns an error because the process was killed
 	if running, err := s.findTopLevelProcesses(holders); err != nil || len(running) > 0 {
 		t.Errorf("after it is reaped: %v, %v", running, err)
+	}
+}
+
+func TestProcessWithRunningThreadHasNotExited(t *testing.T) {
+	testenv.Require(t, testenv.Program("python3"))
+	const waitForever = "import threading; threading.Event().wait()"
+	const endMainThread = "import ctypes, threading; threading.Thread(target=threading.Event().wait).start(); ctypes.CDLL(None).pthread_exit(None)"
+	for script, becomesZombie := range map[string]bool{waitForever: false, endMainThread: true} {
+		command := exec.CommandContext(t.Context(), "python3", "-c", script)
+		must.OK(t, command.Start())
+		t.Cleanup(func() { _ = command.Wait() }) // returns an error because the context has killed the process
+		var p process
+		wait.For(t, time.Minute, "the main thread's last state", func() bool {
+			p = must.Get(readProcess(command.Process.Pid))(t)
+			return p.isZombie() == becomesZombie
+		})
+		if p.hasExited() {
+			t.Errorf("%s: the process counts as exited", script)
+		}
 	}
 }

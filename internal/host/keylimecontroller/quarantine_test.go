@@ -183,3 +183,23 @@ func TestRejectedRequestReplacesEarlierOutcome(t *testing.T) {
 		}
 	}
 }
+
+func TestViolatorIsForgottenOnlyIfItsSourceWasRead(t *testing.T) {
+	for _, tc := range []struct{ isRecorded, readVerifier, readOpenBao, wantForgotten bool }{
+		{isRecorded: true, readOpenBao: true, wantForgotten: true},
+		{isRecorded: true, readVerifier: true},
+		{readVerifier: true, wantForgotten: true},
+		{readOpenBao: true},
+	} {
+		var v violator
+		if tc.isRecorded {
+			v.recordedTPM = "tpm"
+		}
+		q := &quarantineTracker{failing: map[string]*failingAgent{}}
+		q.countPoll(map[string]violator{"a": v}, true, true)
+		q.countPoll(nil, tc.readVerifier, tc.readOpenBao)
+		if isForgotten := q.failing["a"] == nil; isForgotten != tc.wantForgotten {
+			t.Errorf("%+v: forgotten: %t", tc, isForgotten)
+		}
+	}
+}
