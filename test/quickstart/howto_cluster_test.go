@@ -69,7 +69,7 @@ func TestLostQuorumPage(t *testing.T) {
 	survivor := standbys[0]
 	root := f.bao.mustRun("omen ca --pem")
 	f.bao.mustRun("omen quarantine --yes web4")
-	survivor.waitForMessage("bao read -field=state auth/tpm/host/web4", "quarantined")
+	f.bao.waitForMessage("bao read -address=https://bao2.example.test:8200 -field=state auth/tpm/host/web4", "quarantined")
 	f.bao.mustRun("systemctl kill --signal=KILL openbao.service; systemctl stop openbao.service")
 	standbys[1].mustRun("systemctl kill --signal=KILL openbao.service; systemctl stop openbao.service")
 
