@@ -90,6 +90,7 @@ func lifecycleMetrics(hosts int) []namedMetric {
 		{prefix + "size", noTarget("hosts")},
 		{prefix + "server_mib", noTarget("most private MiB of OpenBao and the plugin after any step")},
 		{prefix + "server_memory_growth", atMost(maxGrowth, "growth of that memory")},
+		{prefix + "storage_mib", noTarget("most MiB of disk that the node's Raft directory uses after any step")},
 	}
 	for _, step := range steady.LifecycleSteps {
 		metrics = append(metrics,

@@ -96,11 +96,12 @@ var sizingRows = []struct{ question, metric, format string }{
 	{"10,000 hosts replace an expired certificate at once", "herd_10000_seconds", "%s s"},
 	{"Server CPU time for one check-in, about every 42 minutes", "check_in_ms", "%s ms"},
 	{"The same with a secret, about every 9 minutes", "check_in_ms_secrets", "%s ms"},
+	{"OpenBao's storage for 1,000 hosts, without the audit log", "fleet_1000_storage_mib", "%s MiB"},
 }
 
 func (b *bench) writeSizingTable(out *strings.Builder) {
 	header := "\n## Sizing a server\n\nThe hosts are simulated, and share the machine with OpenBao. " +
-		"The check-ins were measured by `make bench`, and the other rows by `make bench-scale`. The sections below give the methods.\n\n| Measured | Result |\n|---|---|\n"
+		"The check-ins and the storage were measured by `make bench`, and the other rows by `make bench-scale`. The sections below give the methods.\n\n| Measured | Result |\n|---|---|\n"
 	for _, row := range sizingRows {
 		if value, measured := b.metrics[row.metric]; measured {
 			fmt.Fprintf(out, "%s| %s | "+row.format+" |\n", header, row.question, formatValue(value))

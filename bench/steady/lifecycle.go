@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/openbao/openbao/api/v2"
@@ -34,12 +36,13 @@ const (
 // A lifecycle takes one fleet from its first "omen apply" through a CA rotation.
 type lifecycle struct {
 	*fleet
-	options   Options
-	admin     *api.Client
-	dir       string // holds fleet.toml
-	hosts     []*host
-	usages    map[string]usage // keyed by the names in LifecycleSteps
-	serverMiB float64
+	options    Options
+	admin      *api.Client
+	dir        string // holds fleet.toml
+	hosts      []*host
+	usages     map[string]usage // keyed by the names in LifecycleSteps
+	serverMiB  float64
+	storageMiB float64
 }
 
 // MeasureLifecycle runs the omen binary on a fleet of o.Hosts hosts, and on a tenth as many. It
@@ -63,6 +66,9 @@ func MeasureLifecycle(ctx context.Context, o Options) (_ map[string]float64, err
 				return nil, fmt.Errorf("fleet of %d: %w", len(l.hosts), err)
 			}
 			if err := l.sampleServer(); err != nil {
+				return nil, err
+			}
+			if err := l.sampleStorage(); err != nil {
 				return nil, err
 			}
 		}
@@ -107,6 +113,7 @@ func compareLifecycles(small, large *lifecycle) map[string]float64 {
 		prefix + "size":                 float64(len(large.hosts)),
 		prefix + "server_mib":           large.serverMiB,
 		prefix + "server_memory_growth": large.serverMiB / small.serverMiB / sizeFactor,
+		prefix + "storage_mib":          large.storageMiB,
 	}
 	for step, used := range large.usages {
 		metrics[prefix+step+"_seconds"] = used.seconds / float64(repetitions(step))
@@ -245,4 +252,24 @@ func (l *lifecycle) sampleServer() error {
 	}
 	l.serverMiB = max(l.serverMiB, sum)
 	return nil
+}
+
+// sampleStorage raises l.storageMiB to the disk space of the node's Raft directory. It counts allocated blocks,
+// because the databases are sparse files.
+func (l *lifecycle) sampleStorage() error {
+	const blockSize = 512 // the unit of st_blocks
+	var blocks int64
+	err := filepath.WalkDir(l.node.StorageDir(), func(path string, _ fs.DirEntry, err error) error {
+		var stat syscall.Stat_t
+		if err == nil {
+			err = syscall.Lstat(path, &stat)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // Raft has just removed a snapshot
+		}
+		blocks += stat.Blocks
+		return err
+	})
+	l.storageMiB = max(l.storageMiB, float64(blocks*blockSize)/(1<<20))
+	return err
 }

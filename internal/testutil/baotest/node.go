@@ -197,6 +197,9 @@ func (n *Node) ListenerCertificate() (tls.Certificate, error) {
 // LogFile returns the path of the file that receives the output of the server and its plugins.
 func (n *Node) LogFile() string { return filepath.Join(n.dir, "log") }
 
+// StorageDir returns the directory in which the node stores its data.
+func (n *Node) StorageDir() string { return filepath.Join(n.dir, "data") }
+
 func lastLines(text string, count int) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	return strings.Join(lines[max(0, len(lines)-count):], "\n")
