@@ -122,7 +122,8 @@ func TestDoctorReportsPendingDaemonReload(t *testing.T) {
 	f := newFixture(t)
 	f.installPackage()
 	f.writeFile(configFile, joinedConfig)
-	f.writeDropIn(agentService, idleDropIn+"ExecReload=/usr/bin/true\n")
+	// The empty assignment removes the shipped command, whose SIGHUP would end the stand-in for the daemon.
+	f.writeDropIn(agentService, idleDropIn+"ExecReload=\nExecReload=/usr/bin/true\n")
 	t.Cleanup(func() { f.systemctl("stop", agentService) })
 	f.systemctl("start", agentService)
 	f.wantDiagnosis("daemon-reload", doctor.OK, agentService)
