@@ -3,6 +3,7 @@
 package fleet
 
 import (
+	"iter"
 	"regexp"
 	"strings"
 )
@@ -38,7 +39,7 @@ func (p *parser) checkLine(number int, line string, depth int) int {
 		return depth
 	}
 	dots := 0 // each dot in a key opens a table, as in a.b.c = 1
-	for _, token := range tokenPattern.FindAllString(line, -1) {
+	for token := range tokens(line) {
 		switch token {
 		case "[", "{":
 			depth++
@@ -61,6 +62,24 @@ func (p *parser) checkLine(number int, line string, depth int) int {
 		}
 	}
 	return depth
+}
+
+// tokens yields the tokens of a line one at a time, so that the rest of a refused line is never searched.
+func tokens(line string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		rest := line
+		for {
+			match := tokenPattern.FindStringIndex(rest)
+			if match == nil {
+				return
+			}
+			start, end := match[0], match[1]
+			if !yield(rest[start:end]) {
+				return
+			}
+			rest = rest[end:]
+		}
+	}
 }
 
 // The elements of TOML's syntax, as regular expressions. A basic string has double quotes and backslash
