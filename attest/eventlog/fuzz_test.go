@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/pcr7"
 )
 
 // addSeedLogs adds the recorded logs to the corpus, along with shortened logs that the fuzzer can
@@ -103,8 +104,13 @@ func FuzzFacts(f *testing.F) {
 func checkFacts(t *testing.T, verified *VerifiedLog) {
 	t.Helper()
 	boot := verified.SecureBoot()
-	if (boot.State == SecureBootUnknown) != (boot.Reason != "") || boot.Reason != "" && len(boot.Keys) > 0 {
-		t.Fatalf("%+v", boot)
+	if (boot.State == SecureBootUnknown) != (boot.Reason != "") {
+		t.Fatalf("the state and the reason disagree: %+v", boot)
+	}
+	// A log that only lacks the SecureBoot variable still proves its keys.
+	provesKeys := boot.Reason == "" || boot.Reason == pcr7.NotLogged
+	if !provesKeys && len(boot.Keys) > 0 {
+		t.Fatalf("keys from a log that proves none: %+v", boot)
 	}
 	if !isPrintable(boot.Reason) {
 		t.Fatalf("reason %q", boot.Reason)
