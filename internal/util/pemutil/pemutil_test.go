@@ -84,6 +84,7 @@ func FuzzDecodeCertificates(f *testing.F) {
 	// In these inputs, two markers share dashes.
 	f.Add([]byte("-----BEGIN CERTIFICATE-----END CERTIFICATE-----"))
 	f.Add([]byte("-----BEGIN CERTIFICATE-----BEGIN -----END CERTIFICATE-----"))
+	f.Add([]byte("-----BEGIN CERTIFICATE-----BEGIN xxxxxxx-----END CERTIFICATE-----")) // the body is valid base64
 	f.Add([]byte(strings.TrimSpace(certPEM) + certPEM[1:]))
 	f.Add([]byte(strings.TrimSpace(certPEM) + certPEM[len(dashes):]))
 	f.Fuzz(func(t *testing.T, text []byte) {
