@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // MeasurePlan times "omen plan" for a fleet of count hosts that have all sent a report. For
@@ -60,8 +61,11 @@ func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	result := health.Assess(state, fleet)
 	seconds := time.Since(start).Seconds()
 	bao.Fail(err)
-	if !result.OK {
-		bao.Failf("", "%d of %d hosts are healthy: %s", result.Healthy, len(fleet.Hosts), result.Findings[0].Message)
+	for _, finding := range result.Findings {
+		if !finding.IsNote() {
+			bao.Failf("", "%d of %d hosts are healthy: %s", result.Healthy, len(fleet.Hosts), finding.Message)
+			break
+		}
 	}
 	return seconds
 }
@@ -87,6 +91,8 @@ func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *ope
 	}
 	plan, _ := rollout.Apply(bao, job)
 	bao.Fail(plan.Execute())
+	// A host is healthy only if it was seen after the login settings were written.
+	bao.Fail(wait.NextSecond(ctx))
 	roots := planner.RootDigests(bao.Document(digest))
 	openbao.ParallelMap(job.Fleet.Hosts, func(h *file.Host) bool {
 		serial, _ := bao.Apply(openbao.Write(pkiMount+"/issue/"+h.Name+".nginx", openbao.Fields{"common_name": h.Programs[0].Names[0]}))["serial_number"].(string)

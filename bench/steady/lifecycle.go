@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // LifecycleSteps names the commands that [MeasureLifecycle] times.
@@ -199,6 +200,10 @@ func (l *lifecycle) storeExpired(ctx context.Context) error {
 }
 
 func (l *lifecycle) renewAll(ctx context.Context) error {
+	// A host is healthy only if it was seen after the login settings were written.
+	if err := wait.NextSecond(ctx); err != nil {
+		return err
+	}
 	return l.forAllHosts(ctx, "renewing", func(ctx context.Context, h *host) error { return h.renew(ctx) })
 }
 

@@ -43,6 +43,18 @@ func Poll(ctx context.Context, attempt func(context.Context) error) error {
 	}
 }
 
+// NextSecond waits until the wall clock shows another second. The plugin stores times in whole
+// seconds, so "omen status" counts a login as later than a changed setting only from then on.
+func NextSecond(ctx context.Context) error {
+	start := time.Now().Unix()
+	return Poll(ctx, func(context.Context) error {
+		if time.Now().Unix() == start {
+			return errors.New("the second has not ended")
+		}
+		return nil
+	})
+}
+
 // ForSuccess calls attempt until it returns nil. After the timeout, it fails the test with the last error.
 func ForSuccess(t testing.TB, timeout time.Duration, attempt func(context.Context) error) {
 	t.Helper()

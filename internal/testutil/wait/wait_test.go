@@ -47,3 +47,13 @@ func TestPollStopsWhenProcessExits(t *testing.T) {
 		t.Errorf("got %v after %d attempts, want ErrExited after 1", err, attempts)
 	}
 }
+
+func TestNextSecondReturnsInLaterSecond(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	before := time.Now().Unix()
+	err := NextSecond(ctx)
+	if after := time.Now().Unix(); err != nil || after <= before {
+		t.Errorf("got %v in second %d, want success after second %d", err, after, before)
+	}
+}
