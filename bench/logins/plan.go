@@ -31,6 +31,15 @@ func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+	// The environment must outlast the setup, because "omen status" connects to each node.
+	err = load.AsOperator(s.leader, s.cluster.CAFile, func() (err error) {
+		metrics, err = s.timePlans(ctx, o, count)
+		return err
+	})
+	return metrics, err
+}
+
+func (s *server) timePlans(ctx context.Context, o Options, count int) (map[string]float64, error) {
 	bao, job, err := s.setUpFleetWithReports(ctx, count)
 	if err != nil {
 		return nil, err
@@ -53,19 +62,16 @@ func MeasurePlan(ctx context.Context, o Options, count int) (metrics map[string]
 	return map[string]float64{"plan_over_records": load.MedianRatio(planTimes, readTimes), "status_over_plan": load.MedianRatio(statusTimes, planTimes)}, bao.Err()
 }
 
-// timeStatus returns the duration of "omen status" in seconds. It requires all hosts to be healthy,
-// because the command skips a host's remaining checks after certain findings.
+// timeStatus returns the duration of "omen status" in seconds. It allows no finding, not even a
+// note, because the command skips its remaining checks after certain findings.
 func timeStatus(bao *openbao.Client, fleet *file.Fleet) float64 {
 	start := time.Now()
 	state, err := snapshot.Read(bao, fleet)
 	result := health.Assess(state, fleet)
 	seconds := time.Since(start).Seconds()
 	bao.Fail(err)
-	for _, finding := range result.Findings {
-		if !finding.IsNote() {
-			bao.Failf("", "%d of %d hosts are healthy: %s", result.Healthy, len(fleet.Hosts), finding.Message)
-			break
-		}
+	if len(result.Findings) > 0 {
+		bao.Failf("", "%d of %d hosts are healthy: %s", result.Healthy, len(fleet.Hosts), result.Findings[0].Message)
 	}
 	return seconds
 }
@@ -113,12 +119,8 @@ func (s *server) initAsOperator(ctx context.Context) (*openbao.Client, string, e
 	if err != nil {
 		return nil, "", err
 	}
-	var bao *openbao.Client
-	err = load.AsOperator(s.leader, s.cluster.CAFile, func() error {
-		bao = openbao.Open(ctx)
-		return bao.Err()
-	})
-	if err != nil {
+	bao := openbao.Open(ctx)
+	if err := bao.Err(); err != nil {
 		return nil, "", err
 	}
 	bao.Apply(openbao.Write(bao.AuthPath+"/role/"+role, openbao.Fields{"way_in": "allow-list", "ek_classes": "hardware", "pcrs": "0,2,4,7"}))
