@@ -70,7 +70,8 @@ func startRenewedFleet(ctx context.Context, o Options, size int, beforeRenewal .
 }
 
 func (c *costRun) measureHostList(ctx context.Context) error {
-	const pairs = 5
+	// Single pairs vary by more than the margin of the target, so the median needs many pairs.
+	const pairs = 40
 	seconds := map[*lifecycle][]float64{}
 	for range 1 + pairs {
 		for _, l := range []*lifecycle{c.released, c.large} {
