@@ -242,8 +242,8 @@ func (e *testEnv) waitUntilHealthy() {
 }
 
 func (e *testEnv) waitForNextSecond() {
-	second := time.Now().Unix()
-	wait.For(e.t, waitTimeout, "the next second", func() bool { return time.Now().Unix() != second })
+	e.t.Helper()
+	wait.ForSuccess(e.t, waitTimeout, wait.NextSecond)
 }
 
 // takeSnapshot returns a raft snapshot.
