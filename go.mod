@@ -2,7 +2,7 @@ module funlab.casa/omen
 
 go 1.26.0
 
-toolchain go1.26.8
+toolchain go1.26.12
 
 require (
 	github.com/BurntSushi/toml v1.6.0 // TOML parser that reports unknown keys and line numbers

@@ -2,7 +2,7 @@ module funlab.casa/omen/bench
 
 go 1.26.0
 
-toolchain go1.26.8
+toolchain go1.26.12
 
 require (
 	funlab.casa/omen v0.0.0

@@ -2,7 +2,7 @@ module funlab.casa/omen/tools
 
 go 1.26.0
 
-toolchain go1.26.8
+toolchain go1.26.12
 
 tool github.com/golangci/golangci-lint/v2/cmd/golangci-lint // linters, configured in .golangci.yml
 
