@@ -103,6 +103,10 @@ type LoginRequest struct {
 	WantedName string `json:"wanted_name,omitempty"`
 	// LoginKeySignature is the Ed25519 signature of Quote by the host's login key, if it has one.
 	LoginKeySignature []byte `json:"login_key_signature,omitempty"`
+	// LoginKey offers the public half of that key. The server records it if the host has no key yet.
+	LoginKey string `json:"login_key,omitempty"`
+	// LoginKeyVolatile is true if a reboot may delete the offered key.
+	LoginKeyVolatile bool `json:"login_key_volatile,omitempty"`
 }
 
 // Certification is the output of TPM2_Certify for one key (TPM 2.0 Part 3, 18.2).
@@ -225,7 +229,8 @@ func (c *Challenge) Check() error {
 //   - the version and the role name
 //   - the sizes of the challenge, quote, signature and audience
 //   - the characters of the audience
-//   - the lengths of the event log hash and the login key's signature
+//   - the length of the event log hash
+//   - the login key and its signature
 //   - the keys and their certifications
 //   - the PCR values and the event log
 //   - the ticket and the wanted name
@@ -253,8 +258,8 @@ func (m *LoginRequest) Check() error {
 	if len(m.EventLogHash) != sha256.Size {
 		return Refuse(RuleSyntax, "event_log_hash has %d bytes", len(m.EventLogHash))
 	}
-	if m.LoginKeySignature != nil && len(m.LoginKeySignature) != ed25519.SignatureSize {
-		return Refuse(RuleSyntax, "login_key_signature has %d bytes", len(m.LoginKeySignature))
+	if err := m.checkLoginKey(); err != nil {
+		return err
 	}
 	if err := checkKeys(m.Keys); err != nil {
 		return err
@@ -266,6 +271,23 @@ func (m *LoginRequest) Check() error {
 		return err
 	}
 	return m.checkEnrolment()
+}
+
+// maxLoginKey limits the text of an offered login key, in bytes.
+const maxLoginKey = 128
+
+func (m *LoginRequest) checkLoginKey() error {
+	switch {
+	case m.LoginKeySignature != nil && len(m.LoginKeySignature) != ed25519.SignatureSize:
+		return Refuse(RuleSyntax, "login_key_signature has %d bytes", len(m.LoginKeySignature))
+	case len(m.LoginKey) > maxLoginKey:
+		return Refuse(RuleSize, "login_key has %d bytes", len(m.LoginKey))
+	case m.LoginKey != "" && m.LoginKeySignature == nil:
+		return Refuse(RuleSyntax, "login_key needs login_key_signature")
+	case m.LoginKeyVolatile && m.LoginKey == "":
+		return Refuse(RuleSyntax, "login_key_volatile needs login_key")
+	}
+	return nil
 }
 
 func (m *LoginRequest) checkCertify() error {

@@ -110,8 +110,7 @@ var defaultSections = []section{
 			"(RSA-2048 EK with a chain of two RSA-3072 certificates, 16 PCRs, an event log of 45 kB with 116 events) for each verifier. " +
 			"Omen's share includes the verdict of a boot policy and the Secure Boot state, go-tpm-tools' its machine state; go-attestation is not asked for its Secure Boot state.",
 		[]namedMetric{
-			{"verify_renewal_over_ecdsa", atMost(1.15, "all that a renewal makes the server compute ÷ one bare ECDSA P-256 verification")},
-			{"verify_renewal_login_key_over_ecdsa", noTarget("the same for a host with a login key")},
+			{"verify_renewal_over_signatures", atMost(1.15, "all that a renewal makes the server compute ÷ one bare ECDSA P-256 and one bare Ed25519 verification")},
 			{"verify_login_over_goattestation", atMost(0.8, "a first login (EK chain, credential, quote, event log) ÷ the same by go-attestation v0.6.4")},
 			{"verify_login_over_gotpmtools", atMost(0.8, "the same ÷ the same by go-tpm-tools v0.4.7")},
 			{"verify_login_alloc_over_log", atMost(4, "bytes that a first login allocates ÷ the event log's")},

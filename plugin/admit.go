@@ -170,7 +170,8 @@ func conflictToRefusal(err error) error {
 //   - A host record lists the TPM, or the role's enrolment method creates a record. See
 //     [backend.findHost].
 //   - The record lists the role (role) and is active (host-disabled).
-//   - The host's login key, if one is recorded, has signed the quote (login-key).
+//   - The host's login key has signed the quote (login-key). If the host has no key yet, the key that
+//     the login offers is recorded. See [backend.checkLoginKey].
 //   - After a known challenge, the AK is still pinned to the TPM (state).
 //   - The TPM's counters have not decreased (clone).
 //   - The keys are proven to reside in the TPM, if the role requires that (key).

@@ -157,7 +157,7 @@ func (b *backend) paths() []*framework.Path {
 		b.pathRoleList(), b.pathRole(),
 		b.pathHostList(), b.pathHost(), b.pathHostAction(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
 		b.pathQuarantine(), b.pathKeylime(), b.pathHostKeylime(), b.pathHostKeylimeServer(), b.pathHostRequirement(),
-		b.pathHostSignedBoot(), b.pathHostLoginKey(), b.pathInventory(),
+		b.pathHostSignedBoot(), b.pathHostLoginKey(), b.pathHostDefaultLoginKey(), b.pathInventory(),
 		b.pathTombstoneList(), b.pathTombstone(),
 		b.pathNewTicket(), b.pathTicketList(), b.pathTicket(),
 		b.pathPendingList(), b.pathPending(), b.pathPendingApprove(), b.pathPendingDeny(),

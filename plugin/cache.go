@@ -17,9 +17,9 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-// recordCacheSize is the maximum number of cached records, enough for five records for each of
-// twenty thousand hosts: four that a login reads, and the host's report.
-const recordCacheSize = 110_000
+// recordCacheSize is the maximum number of cached records, enough for six records for each of
+// twenty thousand hosts: five that a login reads, and the host's report.
+const recordCacheSize = 130_000
 
 // recordCache caches the records that logins and lists read, because one read through the plugin
 // protocol costs more than all of a login's cryptography.

@@ -39,14 +39,12 @@ var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
 	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pinRecord], akPrefix: matchesStored[tpmRef],
 	tombstonePrefix: matchesStored[tombstone], ticketPrefix: matchesStored[ticket], pendingPrefix: matchesStored[pendingTPM],
 	baselinePrefix: matchesStored[baseline], verdictPrefix: matchesStored[verdictRecord], approvalPrefix: matchesStored[approval], codePrefix: matchesStored[hostRef],
-	reportPrefix: matchesStored[hostReportRecord], loginKeyPrefix: matchesStoredLoginKeys,
+	reportPrefix: matchesStored[hostReportRecord], loginKeyPrefix: matchesStoredLoginKey,
 }
 
-func matchesStoredLoginKeys(f *fleetFixture, key string, cached any) bool {
-	if names, isList := cached.([]string); isList {
-		return slices.Equal(names, must.Get(f.storage.List(f.t.Context(), key))(f.t))
-	}
-	return matchesStored[loginKeyRecord](f, key, cached)
+// matchesStoredLoginKey also accepts a cached miss.
+func matchesStoredLoginKey(f *fleetFixture, key string, cached any) bool {
+	return reflect.DeepEqual(cached, must.Get(load[loginKeyRecord](f.t.Context(), f.storage, key))(f.t))
 }
 
 // wantCacheCoherent checks that every cached record equals the stored record.

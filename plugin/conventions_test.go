@@ -60,7 +60,7 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{remove, "host/spire/require-attestation", nil}, {remove, "host/spire/keylime", nil},
 		{update, "host/spire/keylime-server", map[string]any{"server": true}}, {remove, "keylime", nil}, {remove, "quarantine", nil},
 		{update, "host/spire/login-key", map[string]any{"public_key": "ed25519-" + strings.Repeat("a", 64)}}, {read, "host/spire/login-key", nil},
-		{read, "host/spire", nil}, {remove, "host/spire/login-key", nil},
+		{read, "host/spire", nil}, {remove, "host/spire/login-key", nil}, {update, "host/spire/login-key/default", nil},
 		{update, "host/spire/signed-boot", map[string]any{"options": "hugepages=*"}}, {read, "host/spire/signed-boot", nil},
 		{remove, "host/spire/signed-boot", nil}, {update, "host/spire/quarantine", nil},
 		{update, "host/spire/replace", map[string]any{"tpm_ids": fakeTPMID(1)}}, {remove, "host/spire", nil},

@@ -151,7 +151,7 @@ func isSameMachine(prev, h *host) bool {
 
 // putHost writes the host record h and its index entries, replacing prev, which may be nil.
 // Identifiers that h no longer lists get tombstones with the given reason. If the machine has
-// changed, its verdicts are deleted.
+// changed, its verdicts and its default login key are deleted.
 func (b *backend) putHost(ctx context.Context, tx *hostTx, name string, prev, h *host, reason string) error {
 	if err := checkIndexKeysFree(ctx, tx, name, h); err != nil {
 		return err
@@ -185,7 +185,11 @@ func (b *backend) putHostUnchecked(ctx context.Context, tx *hostTx, name string,
 	if prev == nil {
 		return saveNewHost(ctx, tx, name, *h)
 	}
-	return save(ctx, tx, hostPrefix+name, h)
+	if err := save(ctx, tx, hostPrefix+name, h); err != nil {
+		return err
+	}
+	// Some storage has no transactions, so the previous TPM must lose the host before the key ends.
+	return endKeyOfReplacedTPM(ctx, tx, name, prev, h)
 }
 
 // cleanUpTPMRecords removes the host's new TPM IDs from the pending queue, and deletes the pin

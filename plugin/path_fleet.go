@@ -56,6 +56,8 @@ func (b *backend) pathFleet() *framework.Path {
 					"by":            {Type: framework.TypeString, Description: "Author of the last write."},
 					"since":         {Type: framework.TypeString, Description: "When the last change began, in RFC 3339 format."},
 					"busy_until":    busyUntilField,
+
+					"records_login_keys": {Type: framework.TypeBool, Description: "Always true. A plugin without this field refuses the logins of a current omen-agent."},
 				}),
 			},
 			logical.UpdateOperation: &framework.PathOperation{
@@ -78,6 +80,7 @@ func (b *backend) readFleet(ctx context.Context, req *logical.Request, _ *framew
 	now := b.wallClock()
 	data := map[string]any{
 		"revision": r.Number, "join_document": r.JoinDocument, "by": r.By, "since": formatTime(r.Since), "busy_until": r.formatLockExpiry(now),
+		"records_login_keys": true,
 	}
 	if r.isLocked(now) {
 		// Hide the current revision. Only the lock holder may know it, because it lets a client

@@ -102,8 +102,9 @@ func hostResponseFields() map[string]*framework.FieldSchema {
 		Type: framework.TypeMap, Description: "The host's signed boot policy, with the fields enforced, signers and options. Empty if the host has none.",
 	}
 	fields["login_key"] = &framework.FieldSchema{
-		Type: framework.TypeMap, Description: "The host's login key, with the field public_key. For a day after a login without the key, or until a failover, " +
-			"it also has refused_at, and used_since once the key has signed again. Absent if no key was ever recorded.",
+		Type: framework.TypeMap, Description: "The host's login key. The field public_key holds a key that an operator has asked for, and default_key any other. " +
+			"A default key has from_login until an operator confirms it, and one_boot while a reboot may end it. For a day after a login without the key, or until a failover, " +
+			"there is also refused_at, and used_since once the key has signed again. Neither key is set if the key is off. Absent if the host has no key yet.",
 	}
 	fields["last_refusal"] = &framework.FieldSchema{
 		Type: framework.TypeMap, Description: "Why the last login attempt was refused, with the fields at, rule and detail. Empty after a " +

@@ -84,7 +84,10 @@ func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *
 			return userError("host does not exist")
 		}
 		if action == "accept-reset" {
-			return acceptReset(ctx, tx, h)
+			if err := acceptReset(ctx, tx, h); err != nil {
+				return err
+			}
+			return endOneBootKey(ctx, tx, name)
 		}
 		if stateByAction[action] == hostActive {
 			if err := resetFailedAttestation(ctx, tx, name, h.State != hostActive, b.wallClock()); err != nil {
@@ -173,12 +176,13 @@ revoked. To block existing tokens as well, disable the host's identity entity in
 
 The accept-reset action clears the stored reset and restart counters of the host's TPM. Use
 it after TPM2_Clear or a motherboard repair. The TPM's counters start over then, so its logins
-are refused as clone.
+are refused as clone. The action also ends a login key that holds for only one boot.
 `
 	replaceSynopsis    = "Replace the TPM of a host."
 	replaceDescription = `
-The host keeps its name, roles, state and login key. The previous TPM gets tombstones. The accepted PCR
+The host keeps its name, roles and state. The previous TPM gets tombstones. The accepted PCR
 digests, allow_uncertified_ek, the attestation key, the counters and the verdicts are removed.
+A default login key ends, and the new TPM's first login records another. Any other login key stays.
 
 The request fails if the host already logs in with this TPM ID. To clear only the counters,
 use accept-reset.

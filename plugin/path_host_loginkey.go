@@ -25,10 +25,11 @@ func (b *backend) pathHostLoginKey() *framework.Path {
 				Callback: readLoginKey, Summary: "Read the login key of a host.", ForwardPerformanceStandby: true,
 				Responses: okResponses(map[string]*framework.FieldSchema{
 					"public_key": {Type: framework.TypeString, Description: "Public login key. Empty if the host needs none."},
+					"turned_off": {Type: framework.TypeBool, Description: "Whether an operator has turned the key off."},
 				}),
 			},
 			logical.UpdateOperation: newWriteOperation(b.writeLoginKey, "Require a login key, or replace it."),
-			logical.DeleteOperation: newWriteOperation(b.deleteLoginKey, "Stop requiring a login key."),
+			logical.DeleteOperation: newWriteOperation(b.deleteLoginKey, "Turn the login key off."),
 		},
 		HelpSynopsis:    loginKeySynopsis,
 		HelpDescription: loginKeyDescription,
@@ -40,7 +41,8 @@ func readLoginKey(ctx context.Context, req *logical.Request, d *framework.FieldD
 	if err != nil {
 		return nil, err
 	}
-	return &logical.Response{Data: map[string]any{"public_key": string(cmp.Or(record, new(loginKeyRecord)).Public)}}, nil
+	key := cmp.Or(record, new(loginKeyRecord)).Public
+	return &logical.Response{Data: map[string]any{"public_key": string(key), "turned_off": record != nil && key == ""}}, nil
 }
 
 func (b *backend) writeLoginKey(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
@@ -51,7 +53,7 @@ func (b *backend) writeLoginKey(ctx context.Context, req *logical.Request, d *fr
 	return b.saveLoginKey(ctx, req.Storage, d.Get("name").(string), key)
 }
 
-// deleteLoginKey leaves an empty record, by which the host tells an operator's decision from a lost record.
+// deleteLoginKey leaves an empty record, which keeps the next login from recording a key.
 func (b *backend) deleteLoginKey(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	return b.saveLoginKey(ctx, req.Storage, d.Get("name").(string), "")
 }
@@ -70,10 +72,14 @@ func (b *backend) saveLoginKey(ctx context.Context, storage logical.Storage, nam
 const (
 	loginKeySynopsis    = "Require that a host signs its logins with a key that only root can read."
 	loginKeyDescription = `
-"omen-agent identity --login-key" creates the key on the host, and prints its public half. Once
-that is recorded here, the host's logins under every role must carry the key's signature.
+By default, a host's first login records its login key. From then on, the host's logins under
+every role must carry the key's signature. Write to this path to record the key before that
+login, or to replace a lost key. "omen-agent identity --login-key" prints the value on the host.
 
-Record the key of a new host before you enrol its TPM. The key follows a rename, stays when
-the TPM is replaced, and is deleted with the host.
+A key that you record here follows a rename, stays when the TPM is replaced, and is deleted
+with the host. The host need not exist yet.
+
+A delete request turns the key off: the host needs none, and its logins record none. To undo
+that, write to host/<name>/login-key/default.
 `
 )

@@ -52,6 +52,8 @@ func (b *backend) pathLogin() *framework.Path {
 			"wanted_name": {Type: framework.TypeString, Description: "Host name to suggest to the operator who approves this TPM."},
 
 			"login_key_signature": {Type: framework.TypeString, Description: "Signature of the quote by the host's login key, base64."},
+			"login_key":           {Type: framework.TypeString, Description: "Public half of that key. It is recorded if the host has no key yet."},
+			"login_key_volatile":  {Type: framework.TypeBool, Description: "Whether a reboot may delete that key. It then holds for one boot, until it has survived a reboot."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation:         forwardedOp(b.handleLogin, "Log in by answering a challenge."),
@@ -213,6 +215,7 @@ action by an operator.
 The token's metadata contains the host, the role, the class of the endorsement key, the boot
 verdict, and the SHA-256 of each key. Each key is marked as resident (proven to be in the TPM)
 or claimed. If the host is restricted for lack of attestation, the key unattested holds the
-cause. If an operator has recorded or removed a login key, the key login_key is required or off.
+cause. The key login_key is required if the host has a login key, and off if an operator has turned
+that key off.
 `
 )

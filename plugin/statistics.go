@@ -12,7 +12,6 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 // statistics holds the counters and alarms since this process started. They are informational: no
@@ -30,7 +29,7 @@ type statistics struct {
 	// can read the detail here, which is withheld from the host.
 	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
 	// loginKeyRefusals holds the latest login of each TPM that lacked the login key.
-	loginKeyRefusals *lru.Cache[attest.TPMID, loginkey.Status]
+	loginKeyRefusals *lru.Cache[attest.TPMID, loginKeyRefusal]
 }
 
 // lastRefusal records why a login with a valid TPM proof was rejected.
@@ -62,7 +61,7 @@ func newStatistics(now time.Time) (*statistics, error) {
 	if err != nil {
 		return nil, err
 	}
-	withoutKey, err := lru.New[attest.TPMID, loginkey.Status](maxLastRefusals)
+	withoutKey, err := lru.New[attest.TPMID, loginKeyRefusal](maxLastRefusals)
 	if err != nil {
 		return nil, err
 	}

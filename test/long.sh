@@ -46,7 +46,7 @@ build_releases() {
 	test/setup/released-packages.sh bc4543dd # Preview 1
 	test/setup/released-packages.sh ae121921 # Preview 2
 	test/setup/released-packages.sh 7df3ca72 # Preview 3
-	test/setup/released-packages.sh d7c4da6e # the previous release
+	test/setup/released-packages.sh 7fae427f # the previous release
 }
 
 # find_rust_agents exports the absolute paths of Keylime's Rust agents. By default, the push agent is

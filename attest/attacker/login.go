@@ -5,7 +5,9 @@ package attacker
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -84,6 +86,11 @@ func (t *TPM) Answer(c *attest.Challenge, l Login) (*attest.LoginRequest, error)
 	m.Quote = quote.Bytes()
 	if m.Signature, err = t.sign(m.Quote, l); err != nil {
 		return nil, err
+	}
+	if t.LoginKey != nil {
+		m.LoginKey = "ed25519-" + hex.EncodeToString(t.LoginKey[ed25519.SeedSize:])
+		m.LoginKeySignature = ed25519.Sign(t.LoginKey, append([]byte("omen/1/login-key\x00"), m.Quote...))
+		m.LoginKeyVolatile = t.LoginKeyVolatile
 	}
 	if l.Message != nil {
 		l.Message(m)

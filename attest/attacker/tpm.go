@@ -5,6 +5,7 @@ package attacker
 import (
 	"bytes"
 	"crypto"
+	"crypto/ed25519"
 	"crypto/x509"
 	"maps"
 	"slices"
@@ -27,6 +28,10 @@ type TPM struct {
 	Events []Event
 	// RawLog, if not nil, is used as the event log instead of Events.
 	RawLog []byte
+	// LoginKey, if not nil, signs each quote, and each login offers it. It is stored on the machine's disk.
+	LoginKey ed25519.PrivateKey
+	// LoginKeyVolatile makes each login declare that a reboot may delete LoginKey.
+	LoginKeyVolatile bool
 
 	pcrs map[pcrKey][]byte
 }
@@ -38,6 +43,16 @@ type Counters struct {
 	Restart  uint32
 	Unsafe   bool // whether Clock may repeat a value reported earlier
 	Firmware uint64
+}
+
+// NewTPMWithLoginKey is like [NewTPM], for a machine that has a login key, as omen-agent gives it one.
+func NewTPMWithLoginKey(v *Vendor, kind KeyKind) (*TPM, error) {
+	t, err := NewTPM(v, kind)
+	if err != nil {
+		return nil, err
+	}
+	_, t.LoginKey, err = ed25519.GenerateKey(nil)
+	return t, err
 }
 
 // NewTPM returns a TPM whose EK is certified by v, or is uncertified if v is nil. The TPM has a

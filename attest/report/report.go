@@ -37,6 +37,9 @@ type Report struct {
 	LoginKeys     bool          `json:"login_keys,omitempty"`  // whether omen-agent can sign with a login key
 	Alarms        []Alarm       `json:"alarms,omitempty"`
 
+	// CreatesLoginKey is true if omen-agent creates a login key by itself, and offers it at each login.
+	CreatesLoginKey bool `json:"creates_login_key,omitempty"`
+
 	// LocalRoots lists those of Roots that the host's administrator has configured, as opposed to roots from
 	// OpenBao. It is nil after a manual setup, or if the host or the plugin is too old for it.
 	LocalRoots []string `json:"local_roots,omitzero"`

@@ -42,7 +42,7 @@ func newFleet(ctx context.Context, o Options) (*fleet, error) {
 	for i := range f.hosts {
 		group.Go(func() (err error) {
 			f.hosts[i] = &host{name: fmt.Sprintf("bench-%05d", i), version: o.Version, connectSlots: connectSlots}
-			f.hosts[i].tpm, err = attacker.NewTPM(vendor, attacker.P256)
+			f.hosts[i].tpm, err = attacker.NewTPMWithLoginKey(vendor, attacker.P256)
 			if err != nil {
 				return err
 			}

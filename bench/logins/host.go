@@ -27,7 +27,7 @@ func newFleet(hosts int) (*fleet, error) {
 	}
 	f := &fleet{vendorPEM: vendor.PEM()}
 	for range hosts {
-		tpm, err := attacker.NewTPM(vendor, attacker.P256)
+		tpm, err := attacker.NewTPMWithLoginKey(vendor, attacker.P256)
 		if err != nil {
 			return nil, err
 		}

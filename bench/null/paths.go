@@ -38,6 +38,9 @@ func loginPath() *framework.Path {
 			"signature":      {Type: framework.TypeString},
 			"event_log_hash": {Type: framework.TypeString},
 			"keys":           {Type: framework.TypeSlice},
+
+			"login_key":           {Type: framework.TypeString},
+			"login_key_signature": {Type: framework.TypeString},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{
 			logical.UpdateOperation:         forwardedOperation(handleLogin),
@@ -75,7 +78,7 @@ func handleLogin(_ context.Context, req *logical.Request, _ *framework.FieldData
 		DisplayName: "bench-0000",
 		Policies:    []string{"omen-host-bench-0000"},
 		Metadata: map[string]string{
-			"host": "bench-0000", "role": "bench", "ek_class": "virtual", "boot": "not-checked",
+			"host": "bench-0000", "role": "bench", "ek_class": "virtual", "boot": "not-checked", "login_key": "required",
 		},
 		Alias:           &logical.Alias{Name: aliasName(req), Metadata: map[string]string{"host": "bench-0000"}},
 		TokenType:       logical.TokenTypeBatch,

@@ -81,7 +81,7 @@ func (f *fleet) createTPMs(context.Context) error {
 		return err
 	}
 	for range f.agents {
-		tpm, err := attacker.NewTPM(vendor, attacker.P256)
+		tpm, err := attacker.NewTPMWithLoginKey(vendor, attacker.P256)
 		if err != nil {
 			return err
 		}

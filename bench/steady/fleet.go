@@ -70,7 +70,7 @@ func (f *fleet) enrol(ctx context.Context, o Options) error {
 		return err
 	}
 	return forEach(ctx, hosts, func(ctx context.Context, _ int, h *host) error {
-		h.report = report.Report{Version: o.Version, Document: document, Roots: roots}
+		h.report = report.Report{Version: o.Version, CreatesLoginKey: true, Document: document, Roots: roots}
 		if h.hasSecrets {
 			h.report.Secrets = []report.Secret{{Name: secretName, State: report.SecretPresent}}
 		}
@@ -79,7 +79,7 @@ func (f *fleet) enrol(ctx context.Context, o Options) error {
 }
 
 func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendor) (*host, error) {
-	tpm, err := attacker.NewTPM(vendor, attacker.P256)
+	tpm, err := attacker.NewTPMWithLoginKey(vendor, attacker.P256)
 	if err != nil {
 		return nil, err
 	}

@@ -164,7 +164,7 @@ func (l *lifecycle) writeFleetFile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	joined := report.Report{Version: l.options.Version}
+	joined := report.Report{Version: l.options.Version, CreatesLoginKey: true}
 	err = load.AsOperator(l.node, l.cluster.CAFile, func() (err error) {
 		joined.Document, joined.Roots, err = l.apply(ctx, vendor, nil)
 		return err

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package verification measures the CPU cost of verifying a TPM proof. It compares Omen's verifier
-// with go-attestation and go-tpm-tools on the same proof, and with a single ECDSA verification.
+// with go-attestation and go-tpm-tools on the same proof, and with the bare verification of its signatures.
 // Start reading at [Measure].
 //
 // It samples the CPU time of this process, including garbage collection, in short alternating

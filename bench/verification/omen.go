@@ -95,12 +95,8 @@ func omenRenewal(p *proof.Proof) error {
 	return err
 }
 
-// newRenewalWithLoginKey returns [omenRenewal] for a host that signs its quotes with a login key.
-func newRenewalWithLoginKey(p *proof.Proof) (func() error, error) {
-	_, key, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		return nil, err
-	}
+// newRenewalWithLoginKey returns [omenRenewal] for a host that signs its quotes with key.
+func newRenewalWithLoginKey(p *proof.Proof, key ed25519.PrivateKey) func() error {
 	public := loginkey.PublicOf(key)
 	signature := loginkey.Sign(key, p.Login.Quote)
 	return func() error {
@@ -108,5 +104,5 @@ func newRenewalWithLoginKey(p *proof.Proof) (func() error, error) {
 			return errors.New("the login key's signature is invalid")
 		}
 		return omenRenewal(p)
-	}, nil
+	}
 }

@@ -4,6 +4,7 @@ package verification
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 
@@ -81,18 +82,14 @@ func measureRenewal(ctx context.Context, m *proof.Machine, pairs int, metrics ma
 	if err != nil {
 		return err
 	}
-	baseline, err := newECDSABaseline(p)
+	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return err
 	}
-	metrics["verify_renewal_over_ecdsa"], err = medianCostRatio(max(pairs, renewalPairs), func() error { return omenRenewal(p) }, baseline)
+	baseline, err := newSignatureBaseline(p, key)
 	if err != nil {
 		return err
 	}
-	withKey, err := newRenewalWithLoginKey(p)
-	if err != nil {
-		return err
-	}
-	metrics["verify_renewal_login_key_over_ecdsa"], err = medianCostRatio(pairs, withKey, baseline)
+	metrics["verify_renewal_over_signatures"], err = medianCostRatio(max(pairs, renewalPairs), newRenewalWithLoginKey(p, key), baseline)
 	return err
 }

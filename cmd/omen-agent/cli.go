@@ -193,9 +193,12 @@ func (i *identityCommand) Run(inv *invocation) error {
 	if !i.LoginKey {
 		return printResult(inv, identity, printIdentity)
 	}
-	if identity.LoginKey, err = loginkeyfile.Ensure(loginkeyfile.Path); err != nil {
+	offer, err := loginkeyfile.Ensure("/")
+	if err != nil {
 		return fmt.Errorf("login key: %w", err)
 	}
+	identity.LoginKey = offer.Public
+	identity.LoginKeyVolatile = offer.IsVolatile
 	return printResult(inv, identity, printLoginKey)
 }
 

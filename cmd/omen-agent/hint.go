@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/ekexpiry"
 	"funlab.casa/omen/internal/tpm"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // serverHint returns the hint for a failed request to OpenBao.
@@ -22,6 +23,9 @@ func serverHint(err error, e *bao.Error) string {
 	}
 	if e.Rule == attest.RuleEKCertificate && strings.Contains(err.Error(), "CN=swtpm-localca") {
 		return swtpmHint + ticketConsumedHint(err)
+	}
+	if e.Rule == attest.RuleLoginKey && errhint.Of(err) != "" { // has the value of the host's key
+		return errhint.Of(err) + ticketConsumedHint(err)
 	}
 	if h, ok := ruleHints[e.Rule]; ok {
 		return withTPMID(h, err) + ticketConsumedHint(err)
@@ -71,8 +75,8 @@ var ruleHints = map[attest.Rule]string{
 	attest.RulePending: "ask an operator to run \"omen approve <host>\" and enter the code <code>. " + replacedTPMHint +
 		`. Without fleet.toml, see "Approve a waiting host" in /usr/share/doc/omen/docs/plugin/auth-method.md`,
 	attest.RuleUnattested: agent.RestrictionHint,
-	attest.RuleLoginKey: "only root can log in as this host. If the host has lost its login key, as after a reinstallation, " +
-		"an operator can record a new key: set login_key in fleet.toml, and run \"omen apply <host>\"",
+	attest.RuleLoginKey: `only root can log in as this host. If the host has lost its login key, see "Repair a lost login key" ` +
+		"in /usr/share/doc/omen/docs/secrets.md",
 	attest.RuleHostDisabled: `this host is disabled or quarantined, or its TPM (<TPM ID>) is banned. An operator can see when and why with "omen host <host>". ` +
 		`See "Revoke, repair or remove a host" in /usr/share/doc/omen/docs/manage-hosts.md`,
 	attest.RuleTicket: "ask the operator for a new ticket. This one has expired, is not for this TPM (<TPM ID>) and role, or was used by another TPM. If you do not know that" +
@@ -100,7 +104,7 @@ var ruleHints = map[attest.Rule]string{
 	attest.RuleEKWeak:    "OpenBao does not accept this type of endorsement key. Select another type with ek in [tpm]",
 	attest.RuleEKAK:      "the attestation key and the endorsement key are not in the same TPM. Check for a proxy or device between omen-agent and the TPM",
 	attest.RuleTPMTaken:  "another host record in OpenBao lists this TPM or its key. Ask an operator to correct one of the two records",
-	attest.RuleSyntax:    "omen-agent and the OpenBao plugin use different versions of the protocol. Upgrade both to the same version",
+	attest.RuleSyntax:    agent.OlderPluginHint,
 	attest.RuleSize:      "omen-agent and the OpenBao plugin use different versions of the protocol. Upgrade both to the same version",
 	attest.RuleFreshness: "the challenge expired or was already used; try again. If this happens again, check the load of OpenBao and the speed of this TPM",
 	attest.RuleChallenge: "OpenBao changed its leader or reloaded the plugin during the login; try again",

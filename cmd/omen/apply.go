@@ -144,6 +144,7 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait, OnSiteFile: s.printHostNote}
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {
+		r.HasPackages = true
 		r.Options.Version = packages[0].Version
 		r.Options.PackageLacksLoginKey = slices.ContainsFunc(packages, func(p *remote.Package) bool { return p.LacksLoginKey })
 		if r.Options.Version == "" {

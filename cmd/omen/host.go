@@ -115,7 +115,13 @@ func printHostDetail(r rowWriter, d hostOutput, now time.Time) {
 		ids[i] = string(id)
 	}
 	r.writeRow("TPM", ids...)
-	if key := d.LoginKey.RequiredKey(); key != "" {
+	switch key := d.LoginKey.RequiredKey(); {
+	case d.LoginKey.IsOff():
+		r.writeRow("login key", "off")
+	case key == "":
+	case d.LoginKey.OneBoot:
+		r.writeRow("login key", "required in this boot ("+key.Short()+")")
+	default:
 		r.writeRow("login key", "required ("+key.Short()+")")
 	}
 	r.writeRow("enrolled", fmt.Sprintf("%s (%s)", termsafe.Time(d.Enrolled), cmp.Or(enrolmentDescriptions[d.EnrolmentMethod], d.EnrolmentMethod)))

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -303,8 +304,13 @@ func (*fakeRunner) StartAgent(context.Context, *fleet.Host) (bool, error) { retu
 
 func (*fakeRunner) Disconnect(context.Context, *fleet.Host) {}
 
-func (*fakeRunner) EnsureLoginKey(context.Context, *fleet.Host) (*remote.Identity, error) {
-	return nil, errors.ErrUnsupported
+func (r *fakeRunner) EnsureLoginKey(ctx context.Context, h *fleet.Host) (*remote.Identity, error) {
+	identity, err := r.Identify(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	identity.LoginKey = loginkey.PublicOf(r.machines[h.Name].TPM.LoginKey)
+	return identity, nil
 }
 
 func (*fakeRunner) IsAgentStopped(context.Context, *fleet.Host) (bool, error) { return false, nil }

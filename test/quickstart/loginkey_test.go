@@ -14,13 +14,14 @@ import (
 	"funlab.casa/omen/internal/testutil/testnet"
 )
 
-// TestLoginKeyThroughUpgradeLossAndRestore follows the guide on a fleet that an earlier release has set up.
+// TestLoginKeyThroughUpgradeLossAndRestore follows the guides on a fleet that the previous release has set up.
 func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 	const (
 		guide      = "docs/secrets.md#let-only-root-log-in-as-a-host"
 		withoutKey = "unshare --mount sh -ec 'mount --bind /dev/null " + loginkeyfile.Path + "; omen-agent login'"
+		hasKey     = "omen host web3 | grep '^login key .*required'"
 	)
-	f := newReleasedFleet(t, releases.Preview3)
+	f := newReleasedFleet(t, releases.Previous)
 	follow := func(section string) {
 		t.Helper()
 		runPage(t, must.Get(testnet.FindTools())(t).Module, page{path: guide, sections: []string{section}}, f.bao, f.web)
@@ -30,43 +31,44 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 		f.web.runAndMatch("3", withoutKey, "refused: login-key")
 		f.web.mustRun("omen-agent report")
 	}
-	oldVersion := strings.TrimPrefix(f.bao.mustRun("omen version"), "omen ")
-	f.bao.mustRun("(cat fleet.toml; printf '[defaults]\\nlogin_key = true\\n') >early.toml")
-	f.install(".")
-	f.bao.runAndMatch("2", "omen apply --yes --file early.toml", "needs a newer plugin")
-	f.bao.mustRun("omen init --yes")
-	f.bao.runAndMatch("1", "omen apply --yes --file early.toml", "too old for login_key")
-	f.web.mustRun("omen-agent login")
-
-	f.bao.mustRun("omen apply --yes --package omen-agent_*.deb && bao operator raft snapshot save without.snap")
+	f.bao.mustRun("cp /usr/bin/omen previous-omen && bao operator raft snapshot save previous.snap")
 	before := f.web.nginxState()
-	follow("Turn on the login key")
+	f.install(".")
+	f.bao.runAndMatch("1", "omen apply --yes --package omen-agent_*.deb", "upgrade the plugin first")
+	f.bao.mustRun("omen init --yes")
+	f.web.mustRun("omen-agent report")
+	f.bao.runAndMatch("0", "omen status", "note: web3: .*until an upgrade of omen-agent")
+
+	f.bao.mustRun("omen apply --yes --package omen-agent_*.deb")
+	f.bao.waitForSuccess(hasKey)
+	f.bao.waitForMessage("omen status", "1 of 1 host is healthy")
+	f.bao.mustRun("./previous-omen apply --yes --prune && omen apply --yes --prune && " + hasKey)
+	f.web.runAndMatch("0", "stat -c %a /etc/omen-agent/agent.toml", "^600$")
 	if after := f.web.nginxState(); after != before {
 		t.Errorf("nginx changed from\n%s\nto\n%s", before, after)
 	}
 	wantProtected()
 	f.checkNoteAboutSiteKeylimeAgent()
+
+	// The snapshot brings back the previous plugin, and has no key.
+	f.bao.mustRun("bao operator raft snapshot restore previous.snap")
+	f.bao.waitForMessage("omen status", "The plugin is older than omen")
+	f.web.runAndMatch("3", "omen-agent renew", "omen init")
+	f.web.mustRun("omen-agent verify")
+	f.bao.mustRun("omen init --yes")
+	f.web.mustRun("omen-agent renew")
+	wantProtected()
+
+	follow("Record the key before the first login")
+	wantProtected()
 	f.bao.runAndMatch("10", "omen status", "needs no repair")
 	f.bao.runAndMatch("2", "omen apply web3 --yes --package "+releases.Preview3+"/omen-agent_*.deb", "would lock web3 out")
-	f.bao.mustRun("omen apply web3 --yes --package omen-agent_*.deb")
 	f.bao.mustRun("bao operator raft snapshot save first-key.snap")
 
-	f.web.runAndMatch("3", "rm "+loginkeyfile.Path+" && omen-agent report")
+	f.web.runAndMatch("3", "rm "+loginkeyfile.Path+" && omen-agent report", `login_key = "ed25519-`)
 	f.bao.runAndMatch("10", "omen status", "intruder", "Run: omen apply web3")
 	follow("Repair a lost login key")
 	f.bao.waitForMessage("omen status", "1 of 1 host is healthy")
-
-	// The old plugin rewrites the host's record. Without the fleet file, only the host can notice.
-	f.bao.mustRun("bao auth tune -plugin-version=" + oldVersion + " tpm/ && bao plugin reload -plugin=tpm && bao write auth/tpm/host/web3 roles=omen")
-	f.web.mustRun("omen-agent report")
-	f.bao.runAndMatch("10", "env --chdir=/ omen status", "no longer requires the host's login key")
-	f.bao.mustRun("omen init --yes")
-	wantProtected()
-
-	f.bao.mustRun("bao operator raft snapshot restore without.snap")
-	f.bao.waitForMessage("omen status", "does not require the login key")
-	f.bao.mustRun("omen apply --yes")
-	wantProtected()
 
 	f.bao.mustRun("bao operator raft snapshot restore first-key.snap")
 	f.web.waitForMessage("omen-agent login", "refused: login-key")

@@ -26,6 +26,7 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 	e := startTestEnv(t)
 	for name, test := range map[string]func(*fixture){
 		"trust with an unconstrained root": testTrustAnyName,
+		"login_key by default":             testDefaultLoginKey,
 		"login_key without SSH":            testLoginKeyWithoutSSH,
 		"login_key through a host's life":  testLoginKeyThroughHostsLife,
 		"login_key with a new TPM":         testNewTPMWaitsForLoginKey,

@@ -44,6 +44,33 @@ func testLoginKeyWithoutSSH(f *fixture) {
 	h.wantOnlyRootAdmitted()
 }
 
+// testDefaultLoginKey follows a host without the setting through an intruder's first login and a new TPM.
+func testDefaultLoginKey(f *fixture) {
+	f.initialize()
+	h := f.newHost()
+	f.apply(h.fleetTable())
+	h.wantOnlyRootAdmitted()
+	f.runAsOperator(0, "omen import -f imported.toml && ! grep login_key imported.toml")
+
+	// The intruder's key is in /var/lib/omen-agent, because /etc/omen-agent looks empty and read-only to the intruder.
+	asIntruder := `unshare --mount sh -ec 'mkdir -p /run/intruder; cp -a /etc/omen-agent /run/intruder/etc.$$; rm /run/intruder/etc.$$/login.key
+mount --bind -o ro /run/intruder/etc.$$ /etc/omen-agent; mount --bind /run/intruder /var/lib/omen-agent; omen-agent login'`
+	keyPath := loginkey.Path("auth/tpm", h.Name)
+	f.runAsOperator(0, "bao delete "+keyPath+" && bao write -f "+keyPath+"/default")
+	h.run(0, asIntruder)
+	f.wantContains(h.run(exitRefused, "omen-agent login"), strings.TrimSpace(h.loginKeyLine()))
+	h.run(0, asIntruder)
+	f.wantContains(f.runAsOperator(10, "omen status"), "Run: omen apply "+h.Name)
+	f.wantContains(f.apply(h.fleetTable(), h.Name), "replaced the login key")
+	h.run(exitRefused, asIntruder)
+	h.wantOnlyRootAdmitted()
+
+	successor := f.newHost()
+	f.runAsOperator(0, "bao write auth/tpm/host/"+h.Name+"/replace tpm_ids="+successor.tpmID())
+	successor.run(0, strings.TrimSpace(f.runAsOperator(0, "omen join-command nginx"))+" --no-wait")
+	successor.wantOnlyRootAdmitted()
+}
+
 func testLoginKeyThroughHostsLife(f *fixture) {
 	f.initialize()
 	h := f.newHost()
@@ -66,7 +93,7 @@ func testLoginKeyThroughHostsLife(f *fixture) {
 	renamed := func(machine *host) string {
 		return fmt.Sprintf("[host.renamed]\nwas = %q\naddress = %q\nnginx = %q\n", h.Name, machine.IP, h.FQDN())
 	}
-	f.wantContains(f.apply(renamed(h)), "still needs its login key")
+	f.apply(renamed(h), "--prune")
 	h.wantOnlyRootAdmitted()
 	f.wantContains(f.runAsOperator(0, "omen import -f imported.toml && cat imported.toml"), "login_key = true")
 
@@ -78,8 +105,9 @@ func testLoginKeyThroughHostsLife(f *fixture) {
 	f.runAsOperator(0, "omen remove --yes renamed && omen unban --yes renamed")
 	f.apply(renamed(successor) + "login_key = true\n")
 	successor.wantOnlyRootAdmitted()
-	f.apply(renamed(successor), "--prune")
+	f.apply(renamed(successor) + "login_key = false\n")
 	successor.loginAsKeylime(0)
+	f.wantContains(f.runAsOperator(0, "omen import -f off.toml && cat off.toml"), "login_key = false")
 }
 
 func testNewTPMWaitsForLoginKey(f *fixture) {

@@ -42,7 +42,7 @@ const (
 
 	AlarmAttestation    AlarmKind = "attestation"     // Keylime has stopped attesting a host
 	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
-	AlarmLoginKey       AlarmKind = "login-key"       // OpenBao has stopped requiring the login key
+	AlarmLoginKey       AlarmKind = "login-key"       // the host has no login key
 	AlarmRestriction    AlarmKind = "restriction"     // OpenBao restricts a host because Keylime does not attest it
 	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent

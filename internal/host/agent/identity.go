@@ -40,7 +40,9 @@ type Identity struct {
 	// ek_certificate. The host cannot log in until ek_certificate is set.
 	CertificateMissing bool `json:"certificate_missing,omitempty"`
 
-	LoginKey loginkey.Public `json:"login_key,omitempty"` // set only for "omen-agent identity --login-key"
+	// These fields are set only for "omen-agent identity --login-key".
+	LoginKey         loginkey.Public `json:"login_key,omitempty"`
+	LoginKeyVolatile bool            `json:"login_key_volatile,omitempty"` // whether a reboot may delete the key
 }
 
 // Identify returns the TPM's identity and the values of the given PCRs. It does not contact

@@ -4,11 +4,7 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/bao"
@@ -19,29 +15,60 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// loginKeyEnded means that OpenBao has stopped requiring the login key, although no operator has turned it off.
-const loginKeyEnded = "ended"
+// OlderPluginHint is the hint for a login that OpenBao cannot decode. Older plugins do not know the offer of a key.
+const OlderPluginHint = "the OpenBao plugin is older than omen-agent, as after a restore of an older snapshot. " +
+	`Once every node has the plugin's current package, an operator switches to it with "omen init"`
 
-func (a *Agent) loginKeyFile() string { return filepath.Join(a.root(), loginkeyfile.Path) }
+// loginKeyAbsent means that OpenBao has admitted the host without a login key, although no operator has
+// turned the key off.
+const loginKeyAbsent = "ended"
 
-// sendLogin signs a login if the host has a login key, and sends it. An unusable key is an error only if
-// OpenBao requires the key, so that an operator can always turn it off without reaching the host.
+func (a *Agent) loginKeyFile() string { return loginkeyfile.Find(a.loginKeyRoot) }
+
+// AllowNewLoginKey lets a read-only agent create the host's login key. A join needs that, because its trial
+// login is the host's first.
+func (a *Agent) AllowNewLoginKey() { a.allowsNewLoginKey = true }
+
+// offerLoginKey creates the key just before a login needs it. An image build has no TPM, and so never gets here.
+func (a *Agent) offerLoginKey() (loginkeyfile.Offer, error) {
+	if a.tpm.LookOnly && !a.allowsNewLoginKey {
+		return loginkeyfile.OfferOf(a.loginKeyFile())
+	}
+	return loginkeyfile.Ensure(a.loginKeyRoot)
+}
+
+// sendLogin signs a login with the host's login key, offers that key, and sends the login. An unusable key is
+// an error only if OpenBao requires a key, so that an operator can always turn it off without reaching the host.
 func (a *Agent) sendLogin(ctx context.Context, node bao.Node, login attest.LoginRequest) (*bao.Session, error) {
-	key, keyErr := loginkeyfile.Load(a.loginKeyFile())
-	if keyErr == nil {
-		signed := login
-		signed.LoginKeySignature = loginkey.Sign(key, login.Quote)
+	offer, offerErr := a.offerLoginKey()
+	// A key that is not fit to be offered may be the recorded key all the same.
+	if key, err := loginkeyfile.Load(a.loginKeyFile()); err == nil {
+		login.LoginKeySignature = loginkey.Sign(key, login.Quote)
+		login.LoginKey = string(offer.Public)
+		login.LoginKeyVolatile = offer.IsVolatile
 		clear(key)
-		// An older plugin rejects the unknown field, but does not consume the challenge.
-		if session, err := a.bao.Login(ctx, node, signed); step.RuleOf(err) != attest.RuleSyntax {
-			return session, err
-		}
 	}
 	session, err := a.bao.Login(ctx, node, login)
-	if keyErr != nil && step.RuleOf(err) == attest.RuleLoginKey {
-		return nil, fmt.Errorf("%w: %s", err, keyErr.Error())
+	switch {
+	case step.RuleOf(err) == attest.RuleLoginKey && offerErr != nil:
+		return nil, fmt.Errorf("%w: %s", err, offerErr.Error())
+	case step.RuleOf(err) == attest.RuleLoginKey:
+		return nil, errhint.Errorf(newLoginKeyHint(offer), "%w", err)
+	case err == nil && offerErr != nil && !a.tpm.LookOnly && session.Metadata[loginkey.Metadata] == "":
+		a.log.Warn("cannot store a login key", "error", offerErr)
 	}
 	return session, err
+}
+
+// newLoginKeyHint tells how an operator records the key that OpenBao has refused.
+func newLoginKeyHint(offer loginkeyfile.Offer) string {
+	const overSSH = `OpenBao requires another login key than this host has. If the host has lost its key, as after a reinstallation, ` +
+		`an operator can record the new key with "omen apply <host>". `
+	const section = `See "Repair a lost login key" in /usr/share/doc/omen/docs/secrets.md`
+	if offer.IsVolatile {
+		return fmt.Sprintf(overSSH+"Without SSH, and only if this host keeps its files across reboots, the operator sets login_key = %q in the host's table in fleet.toml. "+section, offer.Public)
+	}
+	return fmt.Sprintf(overSSH+"Without SSH, the operator sets login_key = %q in the host's table in fleet.toml, and applies the file. "+section, offer.Public)
 }
 
 // recordLoginKeyState saves whether OpenBao has required the login key for a session, and updates the pins.
@@ -52,27 +79,26 @@ func (a *Agent) recordLoginKeyState(ctx context.Context, session *bao.Session) {
 	a.updatePins(ctx, session.Metadata[loginkey.Metadata])
 	previous := a.loadState().LoginKey
 	state := ""
-	switch reported := session.Metadata[loginkey.Metadata]; {
-	case reported == loginkey.Required:
+	switch session.Metadata[loginkey.Metadata] {
+	case loginkey.Required:
 		state = loginkey.Required
-	case reported == "" && previous != "":
-		state = loginKeyEnded
+	case "":
+		state = loginKeyAbsent
 	}
 	if state != previous {
 		a.saveCheckInNews(func(saved *stateFile) { saved.LoginKey = state })
 	}
 }
 
-// raiseLoginKeyAlarms reports a login key that is lost, or that no longer keeps other users from logging in.
+// raiseLoginKeyAlarms reports a login key that is lost, or that does not keep other users from logging in.
 func (a *Agent) raiseLoginKeyAlarms(s *State) {
-	switch s.saved.LoginKey {
-	case loginkey.Required:
-		if err := loginkeyfile.Check(a.loginKeyFile()); err != nil {
-			s.raise(AlarmSetup, alarm.Warning, "", err.Error()+"; "+errhint.Of(err))
-		}
-	case loginKeyEnded:
-		if _, err := os.Stat(a.loginKeyFile()); !errors.Is(err, fs.ErrNotExist) {
-			s.raise(AlarmLoginKey, alarm.Warning, "", `OpenBao no longer requires this host's login key; ask an operator to run "omen status"`)
-		}
+	err := loginkeyfile.Check(a.loginKeyFile())
+	switch {
+	case err == nil: // if OpenBao lacks the key, the next login records it
+	case s.saved.LoginKey == loginkey.Required:
+		s.raise(AlarmSetup, alarm.Warning, "", err.Error()+"; "+errhint.Of(err))
+	case s.saved.LoginKey == loginKeyAbsent:
+		s.raise(AlarmLoginKey, alarm.Warning, "", "any process that can use the TPM can log in as this host, because "+err.Error()+
+			`; "omen-agent identity --login-key" creates the key, or shows why it cannot`)
 	}
 }

@@ -3,82 +3,111 @@
 package agent
 
 import (
-	"bytes"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/loginkeyfile"
+	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
-func TestOlderPluginGetsSameQuoteWithoutSignature(t *testing.T) {
+func (f secretsFixture) storedLoginKey() loginkeyfile.Offer {
+	f.t.Helper()
+	return must.Get(loginkeyfile.OfferOf(f.loginKeyFile()))(f.t)
+}
+
+func (f secretsFixture) lastLogin() *attest.LoginRequest {
+	return f.server.logins[len(f.server.logins)-1]
+}
+
+func TestLoginCreatesAndOffersLoginKey(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	key := must.Get(loginkeyfile.Ensure(f.loginKeyFile()))(t)
-	must.OK(t, f.fetch("value", "404", "syntax"))
-	signed, unsigned := f.server.logins[0], f.server.logins[1]
-	if !key.Verify(signed.Quote, signed.LoginKeySignature) {
-		t.Error("the first login is not signed")
+	f.loginKeyRoot = f.root()
+	f.mustFetch("value")
+	key, login := f.storedLoginKey().Public, f.lastLogin()
+	if login.LoginKey != string(key) || !login.LoginKeyVolatile || !key.Verify(login.Quote, login.LoginKeySignature) {
+		t.Errorf("the login does not offer %s: %+v", key, login)
 	}
-	if unsigned.LoginKeySignature != nil || !bytes.Equal(signed.Quote, unsigned.Quote) {
-		t.Errorf("the second login is %+v", unsigned)
+
+	must.OK(t, os.Chmod(f.loginKeyFile(), 0o644))
+	f.mustFetch("value")
+	if login := f.lastLogin(); login.LoginKey != "" || !key.Verify(login.Quote, login.LoginKeySignature) {
+		t.Errorf("a readable key must sign, but must not be offered: %+v", login)
 	}
 }
 
-func TestHostWithDamagedLoginKeyKeepsSecrets(t *testing.T) {
+func TestReadOnlyAgentCreatesLoginKeyOnlyForJoin(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	writeFileWithParents(t, f.loginKeyFile(), "damaged")
+	f.tpm.LookOnly = true
+	must.Get(f.Login(t.Context(), "keylime"))(t)
+	if statedir.MayExist(f.loginKeyFile()) {
+		t.Error("a read-only agent has created the key")
+	}
+	f.AllowNewLoginKey()
+	must.Get(f.Login(t.Context(), "keylime"))(t)
+	if f.lastLogin().LoginKey != string(f.storedLoginKey().Public) {
+		t.Error("the trial login of a join offers no key")
+	}
+}
+
+func TestHostKeepsSecretsWithOlderPlugin(t *testing.T) {
+	f := newSecretsFixture(t, "/dev/shm")
 	f.mustFetch("old")
-	if err := f.fetch("new", "404", "login-key"); err == nil || !strings.Contains(err.Error(), "not an Ed25519 key") {
-		t.Errorf("got %v", err)
+	before := len(f.server.logins)
+	if err := f.fetch("new", "404", "syntax"); step.RuleOf(err) != attest.RuleSyntax || len(f.server.logins) != before+1 {
+		t.Errorf("got %v after %d logins", err, len(f.server.logins)-before)
 	}
 	f.wantValue("refused", "old")
 }
 
-func TestHostNoticesEndOfLoginKey(t *testing.T) {
+func TestHostWithLostLoginKeyKeepsSecretsAndPrintsNewKey(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	must.Get(loginkeyfile.Ensure(f.loginKeyFile()))(t)
-	hasAlarm := func(kind AlarmKind) bool {
-		return slices.ContainsFunc(f.State().Alarms, func(a Alarm) bool { return a.Kind == kind })
+	f.server.loginKey = loginkey.Required
+	f.mustFetch("old")
+	must.OK(t, os.WriteFile(f.loginKeyFile(), []byte("damaged"), 0o600))
+	err := f.fetch("new", "404", "login-key")
+	if want := `login_key = "` + string(f.storedLoginKey().Public) + `"`; !strings.Contains(errhint.Of(err), want) {
+		t.Errorf("got %v, with the hint %q", err, errhint.Of(err))
 	}
-	for i, login := range []struct {
-		metadata string
-		alarm    bool
-	}{
-		{metadata: ""},
-		{metadata: loginkey.Required},
-		{metadata: "", alarm: true},
-		{metadata: "", alarm: true},
-		{metadata: loginkey.TurnedOff},
-		{metadata: ""},
-		{metadata: loginkey.Required},
-	} {
-		f.server.loginKey = login.metadata
-		f.mustFetch("value")
-		if hasAlarm(AlarmLoginKey) != login.alarm || hasAlarm(AlarmSetup) {
-			t.Errorf("login %d: %+v", i, f.State().Alarms)
-		}
+	f.wantValue("refused", "old")
+}
+
+func (f secretsFixture) hasAlarm(kind AlarmKind) bool {
+	return slices.ContainsFunc(f.State().Alarms, func(a Alarm) bool { return a.Kind == kind })
+}
+
+func TestHostWithoutUsableLoginKeyRaisesAlarm(t *testing.T) {
+	f := newSecretsFixture(t, "/dev/shm")
+	f.mustFetch("value")
+	if f.hasAlarm(AlarmLoginKey) {
+		t.Error("a key that the next login records raises an alarm")
 	}
 	must.OK(t, os.Chmod(f.loginKeyFile(), 0o644))
-	if !hasAlarm(AlarmSetup) {
-		t.Error("a readable key raises no alarm")
+	for metadata, want := range map[string][2]bool{"": {true, false}, loginkey.Required: {false, true}, loginkey.TurnedOff: {}} {
+		f.server.loginKey = metadata
+		f.mustFetch("value")
+		if got := [2]bool{f.hasAlarm(AlarmLoginKey), f.hasAlarm(AlarmSetup)}; got != want {
+			t.Errorf("metadata %q: %+v", metadata, f.State().Alarms)
+		}
 	}
-	if _, isReported := f.buildReport(f.State()).Alarm(string(AlarmSetup)); !isReported {
-		t.Error("the report lacks the alarm about a readable key")
-	}
+}
+
+func TestHostNoticesLossOfLoginKey(t *testing.T) {
+	f := newSecretsFixture(t, "/dev/shm")
+	f.server.loginKey = loginkey.Required
+	f.mustFetch("value")
 	must.OK(t, os.Remove(f.loginKeyFile()))
-	if !hasAlarm(AlarmSetup) {
-		t.Error("a missing key raises no alarm")
+	if _, isReported := f.buildReport(f.State()).Alarm(string(AlarmSetup)); !isReported {
+		t.Error("the report lacks the alarm about a missing key")
 	}
 	must.OK(t, os.WriteFile(f.loginKeyFile(), []byte("damaged"), 0o600))
-	if !hasAlarm(AlarmSetup) {
+	if !f.hasAlarm(AlarmSetup) {
 		t.Error("a damaged key raises no alarm")
-	}
-	f.server.loginKey = loginkey.TurnedOff
-	f.mustFetch("value")
-	if hasAlarm(AlarmSetup) {
-		t.Error("a key that is turned off still raises an alarm")
 	}
 }

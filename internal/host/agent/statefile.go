@@ -50,7 +50,7 @@ type stateFile struct {
 	TPM            tpmHealth      `json:"tpm,omitzero"`
 	CheckInFailure checkInFailure `json:"check_in_failure,omitzero"`
 	Revoked        []string       `json:"revoked,omitempty"`   // serial numbers
-	LoginKey       string         `json:"login_key,omitempty"` // loginkey.Required, loginKeyEnded or ""
+	LoginKey       string         `json:"login_key,omitempty"` // loginkey.Required, loginKeyAbsent or ""
 	Outputs        Outputs        `json:"outputs,omitzero"`
 
 	secrets.State

@@ -105,7 +105,7 @@ func checkPluginVersion(ctx context.Context, env *checkEnv) []Result {
 	rule := env.tryLogin(ctx).rejectedBy()
 	switch rule {
 	case attest.RuleSyntax, attest.RuleSize:
-		return problemResult("", "", "the auth method does not accept the messages of this omen-agent (%s)", rule)
+		return problemResult("", agent.OlderPluginHint, "the auth method does not accept the messages of this omen-agent (%s)", rule)
 	}
 	return okResult("", "protocol version %d", attest.Version)
 }

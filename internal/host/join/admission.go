@@ -30,8 +30,8 @@ const (
 	maxRetryAfter     = time.Hour
 )
 
-// obtainAdmission logs in to OpenBao until the host is admitted. The logins store nothing on disk
-// or in the TPM, and their tokens are left to expire.
+// obtainAdmission logs in to OpenBao until the host is admitted. The logins store nothing but the
+// login key, and their tokens are left to expire.
 //
 // If the TPM has no EK certificate, the host tries again with only the EK's public key. OpenBao
 // accepts that only if an operator has allowed it for this TPM ID.
@@ -132,6 +132,7 @@ func (j *Join) newLoginAgent(document *joindoc.Document, tpm config.TPM) (*agent
 		WantedName:    suggestedHostName(),
 	}}
 	a, errs := agent.NewReadOnly(c, "", j.Log)
+	a.AllowNewLoginKey()
 	return a, errors.Join(errs...)
 }
 

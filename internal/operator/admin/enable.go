@@ -102,7 +102,7 @@ func WarnAboutMissingConditions(p *plan.Plan, file *fleet.Fleet, names []string)
 		bao := p.Bao.Child()
 		var missing []string
 		if h.LoginKey == fleet.On {
-			if key := bao.Host(name).LoginKey.RequiredKey(); key == "" || key != cmp.Or(h.LoginKeyValue, key) {
+			if key := bao.Host(name).LoginKey.OperatorKey(); key == "" || key != cmp.Or(h.LoginKeyValue, key) {
 				missing = append(missing, "login_key")
 			}
 		}

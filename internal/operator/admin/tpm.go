@@ -28,7 +28,7 @@ func ReplaceTPM(bao *openbao.Client, name, tpm string) *plan.Plan {
 	for _, old := range lists.Subtract(h.TPMIDs, id) {
 		p.Notef("the previous TPM, %s, will be banned. To lift the ban later: %s", old, termsafe.Command("omen", "unban", string(old)))
 	}
-	if h.LoginKey.RequiredKey() != "" {
+	if h.LoginKey.OperatorKey() != "" {
 		p.Notef("%s keeps its login key. If its disk is new too, record a new key afterwards: %s", name, termsafe.Command("omen", "apply", name))
 	}
 	if len(h.PCRDigests) > 0 {

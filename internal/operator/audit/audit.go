@@ -85,7 +85,6 @@ func Run(bao *openbao.Client, isShared func(name string) bool) Result {
 	a.checkBroadRoles()
 	a.checkIdentities()
 	a.checkRestrictedAccess()
-	a.noteMissingLoginKeys()
 	a.checkCAs(time.Now())
 	a.result.Notes = append(a.result.Notes, setup.DescribeListenerExpiry(bao.Child().VerifiedChains())...)
 	return a.result

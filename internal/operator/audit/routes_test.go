@@ -39,7 +39,7 @@ func TestAuditFindsDangerousPolicies(t *testing.T) {
 // harmlessPaths lists the writable paths that do not yield the names of an enrolled host, keyed by
 // the reason.
 var harmlessPaths = map[string]string{
-	"require the host's TPM":                        "auth/tpm/challenge auth/tpm/login auth/tpm/host/+/login-key",
+	"require the host's TPM":                        "auth/tpm/challenge auth/tpm/login auth/tpm/host/+/login-key auth/tpm/host/+/login-key/default",
 	"stores a host's own report and grants nothing": "auth/tpm/host/+/report",
 	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime auth/tpm/host/+/keylime-server",
 	"only create new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+

@@ -65,8 +65,8 @@ var commonKeys = []keySpec{
 	{"require_attestation", "Takes a host's secrets, and all certificates but Keylime's, while Keylime does not attest it. `true` allows two hours without attestation. " +
 		"A duration of up to `90d` sets another limit. It applies only to hosts with `attest`. Default: unchanged (off for a new host).",
 		map[string]any{"anyOf": []any{boolSchema, durationSchema}}},
-	{"login_key", "`true` lets only root log in as the host, with a key that Omen reads over SSH. " +
-		"For a host without SSH, set the value from `omen-agent identity --login-key` in its table. Default: unchanged (off for a new host).",
+	{"login_key", "`false` turns off the key that lets only root log in as the host. With `true`, Omen reads the key over SSH before the host gets anything. " +
+		"For a host without SSH, set the value from `omen-agent identity --login-key` in its table instead. Default: the host's first login records the key.",
 		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": loginkey.PublicPattern}}}},
 	{"agent_version", "The version of a Keylime agent whose executable Omen cannot examine, such as `\"0.2.10\"`. It applies only to hosts with `agent`. Default: detected.",
 		map[string]any{"type": "string", "pattern": program.AgentVersionPattern}},

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
@@ -67,7 +68,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.Snapshot = &snapshot.Snapshot{
 		Time: time.Now(), AuthPath: "auth/tpm", Mounts: []string{"pki_int"}, HasAllHosts: true,
-		Fleet:          section(openbao.Fleet{Lock: openbao.Lock{Digest: "now"}, Document: document}),
+		Fleet:          section(openbao.Fleet{Lock: openbao.Lock{Digest: "now", RecordsLoginKeys: true}, Document: document}),
 		Documents:      map[string]*joindoc.Document{"now": &document},
 		Listeners:      map[string][]snapshot.Probe{"now": {{Address: address}}},
 		Config:         section(openbao.Config{Audiences: []string{must.Get(attest.Audience(address, "", "auth/tpm"))(t)}}),
@@ -93,7 +94,7 @@ func (f *fixture) addHost() {
 		Installed: &condition.Content{Names: role.Names(), Lifetime: day},
 	}
 	f.web = &snapshot.Host{Certificates: []*snapshot.Certificate{f.cert}, Host: openbao.Host{
-		Name: "web", State: openbao.StateActive, Roles: []string{"omen"}, LastSeen: f.Time,
+		Name: "web", State: openbao.StateActive, Roles: []string{"omen"}, LastSeen: f.Time, LoginKey: &loginkey.Status{DefaultKey: "ed25519-aa", FromLogin: true},
 		Report: &openbao.Report{Report: report.Report{
 			Document: "now", Roots: x509util.Fingerprints(f.signer.Chain[1:]),
 			Certificates: []report.Certificate{{Name: "nginx"}}, Secrets: []report.Secret{{Name: "app", State: report.SecretPresent}},

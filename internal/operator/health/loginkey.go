@@ -8,29 +8,55 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
-// checkLoginKey finds a login key that OpenBao does not enforce, and logins that have lacked the key.
+// checkPluginAge finds a plugin that records no login keys. A restore brings back the plugin of the snapshot.
+func (c *checker) checkPluginAge() {
+	if c.Fleet.Err == nil && !c.current.RecordsLoginKeys {
+		c.addGlobalFinding(Problem, StepLogin, c.hosts, "The plugin is older than omen, as after a restore of an older snapshot. It records no login keys, and refuses the logins of a current omen-agent.").
+			withHint("Every node needs the plugin's current package.").withCommand(runline.Init())
+	}
+}
+
+// checkLoginKey finds a host that lacks the login key which the fleet file asks for, and logins that have lacked the key.
 func (c *checker) checkLoginKey(h *host) {
 	entry := c.File.Find(h.Name)
-	if entry == nil {
+	isListed := entry != nil
+	if !isListed {
 		entry = new(fleet.Host)
 	}
-	const repair = "If the plugin was downgraded, upgrade it first."
 	required := h.LoginKey.RequiredKey()
-	_, hasAlarm := h.LastReport().Alarm(alarm.KindLoginKey)
 	switch {
-	case required == "" && entry.LoginKey == fleet.On:
-		c.add(Problem, StepLogin, h.Name, "OpenBao does not require the login key that %s asks for, so any process that can use the TPM can log in as the host.", c.File.File).
-			withHint(repair).withCommand(runline.Apply()).alarm = alarm.KindLoginKey
-	case h.LoginKey == nil && hasAlarm:
-		c.add(Problem, StepLogin, h.Name, "OpenBao no longer requires the host's login key, so any process that can use the TPM can log in as the host.").
-			withHint(repair + " Set login_key to true or false in the fleet file.").withCommand(runline.Apply()).alarm = alarm.KindLoginKey
-	case required == "":
+	case entry.LoginKey == fleet.On && required == "":
+		c.addKeylessProblem(h, "OpenBao does not require the login key that "+c.File.File+" asks for").withCommand(runline.Apply())
+	case entry.LoginKey == fleet.On && h.LoginKey.OperatorKey() == "":
+		c.add(Problem, StepLogin, h.Name, "No operator has recorded the login key, although %s asks for that.", c.File.File).withCommand(runline.Apply())
+	case entry.LoginKey == fleet.Off && required == "":
 	case entry.LoginKey == fleet.Off, entry.LoginKeyValue != "" && entry.LoginKeyValue != required:
 		c.add(Warning, StepLogin, h.Name, "OpenBao requires a login key that %s does not list.", c.File.File).withCommand(runline.Apply())
+	case !c.current.RecordsLoginKeys: // checkPluginAge reports that for all hosts
+	case h.LoginKey.IsOff() && isListed:
+		c.addKeylessProblem(h, "The login key is off, although "+c.File.File+" does not say login_key = false").withCommand(runline.Apply())
+	case h.LoginKey == nil && h.HasLoggedIn():
+		c.explainMissingLoginKey(h)
 	}
 	if h.LoginKey != nil && !h.LoginKey.RefusedAt.IsZero() {
 		c.explainLoginKeyRefusal(h, entry)
 	}
+}
+
+func (c *checker) addKeylessProblem(h *host, cause string) *Finding {
+	f := c.add(Problem, StepLogin, h.Name, "%s, so any process that can use the TPM can log in as the host.", cause)
+	f.alarm = alarm.KindLoginKey
+	return f
+}
+
+// explainMissingLoginKey covers a host whose logins have offered no key.
+func (c *checker) explainMissingLoginKey(h *host) {
+	if h.Report == nil || !h.Report.CreatesLoginKey {
+		c.add(NotChecked, StepLogin, h.Name, "Any process that can use the TPM can log in as the host, until an upgrade of omen-agent gives it a login key.").isNote = true
+		return
+	}
+	c.addKeylessProblem(h, "The host has no login key").
+		withHint("The host's next login records a key, or logs why omen-agent cannot store one.").withHostCommand(runline.AgentReport())
 }
 
 // explainLoginKeyRefusal suggests the repair only where it is safe. Applying to a named host trusts whatever
@@ -38,8 +64,11 @@ func (c *checker) checkLoginKey(h *host) {
 func (c *checker) explainLoginKeyRefusal(h *host, entry *fleet.Host) {
 	f := c.add(Problem, StepLogin, h.Name, "The host's TPM was used without its login key %s ago. Either omen-agent lacked the key, as after a reinstallation or a downgrade, "+
 		"or an intruder in the group tss tried to log in.", c.formatAge(h.LoginKey.RefusedAt))
+	if h.LoginKey.FromLogin {
+		f.Message += " An intruder may also have logged in first, and hold the recorded key."
+	}
 	switch {
-	case h.LoginKey.UsedSince:
+	case h.LoginKey.UsedSince && !h.LoginKey.FromLogin:
 		f.Level = Warning
 		f.withHint("The host has logged in with its key since, so the key needs no repair. Find out which process used the TPM. This warning ends after a day.")
 	case c.Keylime == nil:
@@ -47,8 +76,8 @@ func (c *checker) explainLoginKeyRefusal(h *host, entry *fleet.Host) {
 	case c.Keylime.Record(h.Name).ProvenViolation() != nil:
 		f.withHint("Keylime has found a violation on this host. Investigate the host before you record a new key.")
 	case entry.SSHSetting == fleet.Off, entry.LoginKeyValue != "":
-		f.withHint("If the host has lost its key, set login_key to the value that this command prints, and apply the fleet file.").withHostCommand(runline.AgentLoginKey())
+		f.withHint(`To make OpenBao require the key that root on the host has now, see "Repair a lost login key" in /usr/share/doc/omen/docs/secrets.md.`).withHostCommand(runline.AgentLoginKey())
 	default:
-		f.withHint("If the host has lost its key, record a new one.").withCommand(runline.Apply(h.Name))
+		f.withHint("Make OpenBao require the key that root on the host has now.").withCommand(runline.Apply(h.Name))
 	}
 }

@@ -30,10 +30,23 @@ func TestLoginKeyFindings(t *testing.T) {
 			f.web.LoginKey = nil
 			f.file.Hosts[0].LoginKey = fleet.On
 		}, text: "does not require the login key", command: runline.Apply().String()},
-		"only the host remembers the key": {change: func(f *fixture) {
+		"intruder has logged in first": {change: func(f *fixture) {
+			f.web.LoginKey = &loginkey.Status{DefaultKey: "ed25519-aa", FromLogin: true, RefusedAt: f.Time, UsedSince: true}
+		}, text: "logged in first", command: "omen apply web"},
+		"true, but the key is from a login": {change: func(f *fixture) {
+			f.web.LoginKey = &loginkey.Status{DefaultKey: "ed25519-aa"}
+			f.file.Hosts[0].LoginKey = fleet.On
+		}, text: "No operator has recorded", command: runline.Apply().String()},
+		"no key": {change: func(f *fixture) {
 			f.web.LoginKey = nil
+			f.web.Report.CreatesLoginKey = true
 			f.raise("login-key", "warning")
-		}, text: "no longer requires", command: runline.Apply().String()},
+		}, text: "has no login key", command: runline.AgentReport().String()},
+		"off without the line": {change: func(f *fixture) { f.web.LoginKey = new(loginkey.Status) }, text: "is off", command: runline.Apply().String()},
+		"older plugin": {change: func(f *fixture) {
+			f.web.LoginKey = nil
+			f.Fleet.Value.RecordsLoginKeys = false
+		}, text: "plugin is older", command: runline.Init().String()},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)
@@ -47,5 +60,27 @@ func TestLoginKeyFindings(t *testing.T) {
 				t.Errorf("%q", describe(r))
 			}
 		})
+	}
+}
+
+func TestHostWithoutLoginKeyIsHealthyOnlyForAReason(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change    func(*fixture)
+		wantNotes int
+	}{
+		"older omen-agent": {change: func(f *fixture) { f.web.Report.CreatesLoginKey = false }, wantNotes: 1},
+		"false":            {change: func(f *fixture) { f.file.Hosts[0].LoginKey = fleet.Off }},
+		"off, no fleet file": {change: func(f *fixture) {
+			f.web.LoginKey = new(loginkey.Status)
+			f.file = nil
+		}},
+	} {
+		f := newFixture(t)
+		f.web.LoginKey = nil
+		f.web.Report.CreatesLoginKey = true
+		tc.change(f)
+		if r := Assess(f.Snapshot, f.file); !r.OK || len(r.Findings) != tc.wantNotes {
+			t.Errorf("%s: %q", name, describe(r))
+		}
 	}
 }

@@ -89,8 +89,11 @@ func (h *Host) writeSettings(out *strings.Builder, commonTTL time.Duration) {
 	}
 	h.writeBootPolicy(out)
 	h.writeAttestation(out)
-	if h.LoginKey {
+	if h.LoginKey.OperatorKey() != "" {
 		fmt.Fprint(out, "login_key = true\n")
+	}
+	if h.LoginKey.IsOff() {
+		fmt.Fprint(out, "login_key = false\n")
 	}
 	if len(h.Secrets) > 0 {
 		writeList(out, "secrets", h.Secrets)

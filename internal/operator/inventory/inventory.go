@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/signedboot"
 	"funlab.casa/omen/internal/util/lists"
 )
@@ -36,7 +37,7 @@ type Host struct {
 	SignedBoot  *signedboot.Status // nil unless the host has a signed boot policy
 	Secrets     []string           // secrets that the host's policy allows it to read
 	Quarantine  bool               // whether the host may quarantine other hosts
-	LoginKey    bool               // whether OpenBao requires a login key
+	LoginKey    *loginkey.Status   // nil if OpenBao has no record of a login key
 	TTL         time.Duration
 
 	Attest           bool          // whether Omen manages the host's Keylime agent

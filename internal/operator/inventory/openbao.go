@@ -88,7 +88,7 @@ func ServerAddresses(bao *openbao.Client) (addresses []string) {
 // not logged in yet. For other hosts, OpenBao already has the ID, and "omen replace" may change it.
 func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, policy openbao.Rules, defaults Defaults) *Host {
 	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0, SignedBoot: record.SignedBoot}
-	h.LoginKey = record.LoginKey.RequiredKey() != ""
+	h.LoginKey = record.LoginKey
 	if record.LastSeen.IsZero() && len(record.TPMIDs) > 0 {
 		h.TPM = record.TPMIDs[0]
 	}

@@ -86,6 +86,10 @@ type Lock struct {
 	Revision  int64
 	BusyUntil string `json:"busy_until"`    // empty if the lock is free
 	Digest    string `json:"join_document"` // SHA-256 digest of the current join document
+
+	// RecordsLoginKeys is false if the plugin is too old for a current omen-agent. It is no part of the lock,
+	// but comes with the same response.
+	RecordsLoginKeys bool `json:"records_login_keys"`
 }
 
 func (c *Client) fleetPath() string { return c.AuthPath + "/fleet" }
@@ -114,15 +118,14 @@ func (f Fleet) Mounts() []string {
 
 // Fleet reads the current join document. The result has an empty Digest if no document is published
 // or the document was withdrawn.
-func (c *Client) Fleet() (zero Fleet) {
-	lock := c.FleetLock()
-	if lock == nil || lock.Digest == "" {
-		return zero
+func (c *Client) Fleet() Fleet {
+	lock := cmp.Or(c.FleetLock(), new(Lock))
+	if lock.Digest != "" {
+		if document := c.Document(lock.Digest); document != nil {
+			return Fleet{*lock, *document}
+		}
 	}
-	if document := c.Document(lock.Digest); document != nil {
-		return Fleet{*lock, *document}
-	}
-	return zero
+	return Fleet{Lock: Lock{RecordsLoginKeys: lock.RecordsLoginKeys}}
 }
 
 // Document reads the join document with the given digest. It returns nil if OpenBao does not store

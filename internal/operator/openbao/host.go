@@ -47,7 +47,7 @@ type Host struct {
 
 	AllowUncertifiedEK bool `json:"allow_uncertified_ek,omitempty"` // the host may log in without an EK certificate
 
-	LoginKey *loginkey.Status `json:"login_key,omitempty"` // nil if no operator has recorded or removed a login key
+	LoginKey *loginkey.Status `json:"login_key,omitempty"` // nil if the host has no key yet, and none is turned off
 
 	// StateChange is nil if the state has never changed, or if the plugin does not record state
 	// changes.
@@ -132,15 +132,22 @@ func (c *Client) Host(name string) Host {
 	return c.decodeHost(name, c.Read(c.HostPath(name)))
 }
 
-// LoginKey reads the login key that is recorded under a name, even if no host has that name yet. It returns
-// nil if the plugin is too old for login keys.
-func (c *Client) LoginKey(name string) *loginkey.Status {
+// LoginKey reads the login key that an operator has recorded or turned off under a name that no host has yet. The
+// status is nil if there is no such record. isSupported is false if the plugin is too old for login keys.
+func (c *Client) LoginKey(name string) (status *loginkey.Status, isSupported bool) {
 	child := c.Child()
-	status := Get[*loginkey.Status](child, loginkey.Path(c.AuthPath, name))
-	if !isNotFound(child.Err(), msgUnsupportedPath) {
-		c.Fail(child.Err())
+	record := Get[struct {
+		Public loginkey.Public `json:"public_key"`
+		IsOff  bool            `json:"turned_off"`
+	}](child, loginkey.Path(c.AuthPath, name))
+	if isNotFound(child.Err(), msgUnsupportedPath) {
+		return nil, false
 	}
-	return status
+	c.Fail(child.Err())
+	if record.Public == "" && !record.IsOff {
+		return nil, true
+	}
+	return &loginkey.Status{Public: record.Public}, true
 }
 
 // Hosts reads all hosts, sorted by name.

@@ -24,7 +24,7 @@ func (p *hostPlanner) lacksCondition() bool {
 	if RequiresAttestation(p.host) && p.storedRequirement() == nil {
 		return true
 	}
-	return p.host.LoginKey == fleet.On && p.observed.LoginKeyOf(p.host) == ""
+	return p.lacksOperatorKey()
 }
 
 // postponeGainedNames returns the names of cert that the plan may grant. The user keylime holds the Keylime
@@ -74,7 +74,7 @@ func (p *hostPlanner) warnAboutPostponedGain(permission string) {
 // warnAboutEarlierTokens covers a secret that comes with the login key. A token names its policy, so a token
 // from a login without the key also gets what that policy gains.
 func (p *hostPlanner) warnAboutEarlierTokens(grants grantPlan) {
-	gainsKey := p.host.LoginKey == fleet.On && p.observed.LoginKeyOf(p.host) == ""
+	gainsKey := p.host.LoginKey == fleet.On && p.observed.LoginKeyOf(p.host).RequiredKey() == ""
 	gainsSecret := slices.ContainsFunc(grants.gained(), func(e program.Extra) bool { return e.Kind == program.SecretPrefix })
 	if gainsKey && gainsSecret && p.record.HasLoggedIn() {
 		p.warnf("a token that %s got without its login key can read its new secret until that token expires. To prevent that, apply login_key first", p.host.Name)

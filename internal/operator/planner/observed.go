@@ -55,7 +55,7 @@ type Observed struct {
 	UnattestedPolicy, Accessor string
 
 	// LoginKeys and LoginKeysUnsupported are read for the hosts that [Observed.NeedsLoginKeyLookup] selects.
-	LoginKeys            map[string]loginkey.Public
+	LoginKeys            map[string]*loginkey.Status
 	LoginKeysUnsupported bool
 
 	// KnownRoots holds the fingerprints of the roots in all stored join documents.
@@ -78,7 +78,7 @@ func NewObserved(f openbao.Fleet) *Observed {
 		Roles: map[string]*pkirole.Role{}, Policies: map[string]string{}, CAChains: map[string][]*x509.Certificate{},
 		InstalledCerts: map[string]*x509.Certificate{}, Documents: map[string]*joindoc.Document{}, SecretStates: map[string]openbao.SecretState{},
 		RevokedCerts: map[string]bool{}, Keylime: keylimestatus.NewAttestations(nil),
-		EarlierRoles: map[string]*pkirole.Role{}, UnreadableRoles: map[string]error{}, LoginKeys: map[string]loginkey.Public{},
+		EarlierRoles: map[string]*pkirole.Role{}, UnreadableRoles: map[string]error{}, LoginKeys: map[string]*loginkey.Status{},
 	}
 }
 

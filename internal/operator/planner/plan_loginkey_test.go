@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/testca"
 )
@@ -22,31 +22,61 @@ const (
 
 func withLoginKey(in *planInput) { in.record.LoginKey = &loginkey.Status{Public: recordedKey} }
 
+func withDefaultKey(in *planInput) {
+	in.record.LoginKey = &loginkey.Status{DefaultKey: recordedKey, FromLogin: true, OneBoot: true}
+}
+
+func withKeyOff(in *planInput) { in.record.LoginKey = new(loginkey.Status) }
+
+func TestPlanOfDefaultLoginKey(t *testing.T) {
+	const restores, off = "auth/tpm/host/a/login-key/default", "login_key = false\n"
+	const turnsOff = "bao delete auth/tpm/host/a/login-key"
+	const listsRecordedKey = "login_key = \"" + recordedKey + "\"\n"
+	withOffBeforeHost := func(in *planInput) { in.LoginKeys["a"] = new(loginkey.Status) }
+	withClone := func(in *planInput) { in.Hosts["b"] = openbao.Host{Name: "b", LoginKey: in.record.LoginKey} }
+	planCases{
+		"unchanged":             {change: withDefaultKey, want: noEffect},
+		"pruned":                {change: withAll(withDefaultKey, withPrune), want: noEffect},
+		"named":                 {change: withAll(withDefaultKey, withHostNamed), want: readsKey},
+		"true":                  {lines: keyOn, change: withDefaultKey, want: readsKey},
+		"true, no SSH":          {lines: keyOn + "ssh = false\nsecrets = 'db'\n", change: withDefaultKey, want: "not in effect", unwanted: "kv/data"},
+		"true, new TPM":         {lines: keyOn + "tpm = '" + strings.Repeat("c", 64) + "'\n", change: withDefaultKey, want: "roles=\nbao write auth/tpm/host/a/replace"},
+		"listed":                {lines: listsRecordedKey, change: withDefaultKey, want: "public_key=" + recordedKey},
+		"listed key of a clone": {lines: listsRecordedKey, change: withAll(withDefaultKey, withClone), want: "same login key as host b"},
+		"false":                 {lines: off, change: withDefaultKey, want: turnsOff},
+		"false before any key":  {lines: off, want: turnsOff},
+		"false for a new host":  {lines: off, change: withoutRecord, want: turnsOff},
+		"false again":           {lines: off, change: withKeyOff, want: noEffect},
+		"false deleted":         {change: withKeyOff, want: restores},
+		"false deleted, SSH":    {change: withKeyOff, want: "ssh a"},
+		"false deleted early":   {change: withAll(withoutRecord, withOffBeforeHost), want: restores},
+		"older plugin":          {change: withAll(withKeyOff, func(in *planInput) { in.RecordsLoginKeys = false }), want: noEffect},
+	}.run(t, func(in *planInput) { in.RecordsLoginKeys = true })
+}
+
 func TestPlanOfLoginKey(t *testing.T) {
 	const removes, writes = "bao delete auth/tpm/host/a/login-key", "public_key=" + otherKey
 	const noSSH = "ssh = false\n"
 	tpm := "tpm = \"" + strings.Repeat("c", 64) + "\"\n"
 	withOldAgent := func(in *planInput) { in.record.Report.LoginKeys = false }
-	withAlarm := func(in *planInput) { in.record.Report.Alarms = []report.Alarm{{Kind: "login-key"}} }
 	planCases{
-		"off by default":        {change: withHostNamed, want: "ssh a", unwanted: readsKey},
-		"turned on":             {lines: keyOn, want: "required=true\n" + readsKey, unwanted: "join=true"},
-		"unchanged":             {lines: keyOn, change: withLoginKey, want: noEffect},
-		"another change":        {lines: keyOn + "trust = \"any name\"\n", change: withLoginKey, want: "ssh a", unwanted: readsKey},
-		"named":                 {lines: keyOn, change: withAll(withLoginKey, withHostNamed), want: readsKey},
-		"quarantined":           {lines: keyOn, change: func(in *planInput) { in.record.State = "quarantined" }, want: noEffect},
-		"no SSH":                {lines: keyOn + noSSH, want: "not in effect", unwanted: "ssh a"},
-		"value":                 {lines: keyListed, want: writes, unwanted: "ssh a"},
-		"changed value":         {lines: keyListed, change: withLoginKey, want: writes, unwanted: "ssh a"},
-		"false":                 {lines: "login_key = false\n", change: withLoginKey, want: removes, unwanted: "ssh a"},
-		"false after a restore": {lines: "login_key = false\n", change: withAlarm, want: removes},
-		"line deleted":          {change: withLoginKey, want: noEffect},
-		"pruned":                {change: withAll(withLoginKey, withPrune), want: removes},
-		"new TPM ID":            {lines: keyOn + tpm, change: withoutRecord, want: readsKey},
-		"new TPM ID, no SSH":    {lines: keyOn + tpm + noSSH, change: withoutRecord, want: "not in effect", unwanted: "tpm_ids"},
-		"old plugin":            {lines: keyOn, change: func(in *planInput) { in.LoginKeysUnsupported = true }, want: "needs a newer plugin"},
-		"false report":          {lines: keyListed, change: withOldAgent, want: writes, unwanted: readsKey},
-		"false report, no SSH":  {lines: keyListed + noSSH, change: withOldAgent, want: writes},
+		"no key yet":           {change: withHostNamed, want: "ssh a", unwanted: readsKey},
+		"turned on":            {lines: keyOn, want: "required=true\n" + readsKey, unwanted: "join=true"},
+		"unchanged":            {lines: keyOn, change: withLoginKey, want: noEffect},
+		"another change":       {lines: keyOn + "trust = \"any name\"\n", change: withLoginKey, want: "ssh a", unwanted: readsKey},
+		"named":                {lines: keyOn, change: withAll(withLoginKey, withHostNamed), want: readsKey},
+		"quarantined":          {lines: keyOn, change: func(in *planInput) { in.record.State = "quarantined" }, want: noEffect},
+		"no SSH":               {lines: keyOn + noSSH, want: "not in effect", unwanted: "ssh a"},
+		"value":                {lines: keyListed, want: writes, unwanted: "ssh a"},
+		"changed value":        {lines: keyListed, change: withLoginKey, want: writes, unwanted: "ssh a"},
+		"false":                {lines: "login_key = false\n", change: withLoginKey, want: removes, unwanted: "ssh a"},
+		"line deleted":         {change: withLoginKey, want: noEffect},
+		"pruned":               {change: withAll(withLoginKey, withPrune), want: noEffect},
+		"new TPM ID":           {lines: keyOn + tpm, change: withoutRecord, want: readsKey},
+		"new TPM ID, no SSH":   {lines: keyOn + tpm + noSSH, change: withoutRecord, want: "not in effect", unwanted: "tpm_ids"},
+		"old plugin":           {lines: keyOn, change: func(in *planInput) { in.LoginKeysUnsupported = true }, want: "needs a newer plugin"},
+		"false report":         {lines: keyListed, change: withOldAgent, want: writes, unwanted: readsKey},
+		"false report, no SSH": {lines: keyListed + noSSH, change: withOldAgent, want: writes},
 	}.run(t, func(in *planInput) { in.record.Report.LoginKeys = true })
 }
 

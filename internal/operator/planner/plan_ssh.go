@@ -133,6 +133,8 @@ func (p *hostPlanner) hasReasonToConnect(v visit, boot *BootPlan) bool {
 		return true
 	case v.joins, len(v.renewals) > 0, v.upgrade != nil:
 		return true
+	case p.restoresDefaultKey(): // the login for the report records the key
+		return true
 	case p.record.Report == nil: // older agents log in only to renew
 		return false
 	}

@@ -23,7 +23,10 @@ type Identity struct {
 	// ek_certificate yet. The host cannot log in until [Client.SetEKCertificate] is called.
 	CertificateMissing bool `json:"certificate_missing"`
 
-	LoginKey loginkey.Public `json:"login_key"` // set only by [Client.EnsureLoginKey]
+	// These fields are for [Client.EnsureLoginKey].
+	LoginKey         loginkey.Public `json:"login_key"`
+	LoginKeyVolatile bool            `json:"login_key_volatile"` // whether a reboot may delete the key
+	ResetCount       uint32          `json:"reset_count"`
 }
 
 // Uncertified reports whether the host has an EK but no certificate for it.

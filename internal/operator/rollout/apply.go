@@ -41,6 +41,8 @@ type Rollout struct {
 	Options   planner.Options
 	OnlyHosts []string    // names of the hosts to change; empty means all
 	Runner    AgentRunner // may be nil if Options.NoSSH is set
+	// HasPackages is true if Runner installs omen-agent where it is missing or outdated.
+	HasPackages bool
 	// OnResult is called when a host is finished. Calls are never concurrent.
 	OnResult func(*Result)
 	// OnProgress is called when a host starts, and again just before OnResult. It may be nil. Calls
@@ -108,7 +110,7 @@ func (r Rollout) newPlan(bao *openbao.Client, observed *planner.Observed, diff *
 	if diff.Empty() && len(diff.Migrations) == 0 {
 		return p
 	}
-	checkPlugin(bao, diff)
+	r.checkPlugin(bao, observed, diff)
 	step := p.Add("")
 	step.Script = slices.Clone(planned)
 	for _, d := range diff.SSHHosts() {
@@ -153,16 +155,20 @@ func describeTask(d *planner.HostDiff) string {
 	return "upgrade"
 }
 
-// checkPlugin records an error if a host's omen-agent would be upgraded to a version that is newer
-// than the plugin.
-func checkPlugin(bao *openbao.Client, diff *planner.Diff) {
+// checkPlugin records an error if a host would get an omen-agent that is newer than the plugin.
+func (r Rollout) checkPlugin(bao *openbao.Client, observed *planner.Observed, diff *planner.Diff) {
+	const hint = "upgrade the plugin first: install its package on every node, or on the host of its container, then run omen init"
 	for _, d := range diff.Hosts {
 		if d.Upgrade == nil || d.New {
 			continue
 		}
 		if order, _ := planner.CompareVersions(bao.PluginVersion, d.Upgrade.To); order < 0 {
-			bao.Failf("upgrade the plugin first: install its package on every node, or on the host of its container, then run omen init", "the plugin is version %s, which is older than omen-agent %s", bao.PluginVersion, d.Upgrade.To)
+			bao.Failf(hint, "the plugin is version %s, which is older than omen-agent %s", bao.PluginVersion, d.Upgrade.To)
 		}
+	}
+	// This also covers a new host, and a package whose version is unknown.
+	if r.HasPackages && !observed.RecordsLoginKeys && len(diff.SSHHosts()) > 0 {
+		bao.Failf(hint, "the plugin is version %s, which refuses the logins of a current omen-agent", bao.PluginVersion)
 	}
 }
 

@@ -15,7 +15,7 @@ const (
 	KindSetup       = "setup"         // a local check has found a problem
 	KindStopped     = "stopped"       // a service was stopped, which is not a fault
 	KindAttestation = "attestation"   // Keylime has stopped attesting a host
-	KindLoginKey    = "login-key"     // OpenBao has stopped requiring the login key
+	KindLoginKey    = "login-key"     // the host has no login key
 	KindRestriction = "restriction"   // OpenBao restricts a host because Keylime does not attest it
 )
 

@@ -7,6 +7,7 @@
 package loginkey
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"encoding/hex"
 	"errors"
@@ -56,8 +57,8 @@ func (p Public) Verify(quote, signature []byte) bool {
 
 func message(quote []byte) []byte { return append([]byte("omen/1/login-key\x00"), quote...) }
 
-// The key and the values with which a token's metadata tells a host about its login key. A host that
-// stops getting either value knows that OpenBao has lost the record, or runs an older plugin.
+// The key and the values with which a token's metadata tells a host about its login key. Without either
+// value, OpenBao has admitted the host without a key, although no operator has turned the key off.
 const (
 	Metadata  = "login_key"
 	Required  = "required"
@@ -70,12 +71,24 @@ const PackageCapability = "omen-agent-login-key"
 // Path returns the API path of a host's login key.
 func Path(authPath, host string) string { return authPath + "/host/" + host + "/login-key" }
 
-// Status is OpenBao's view of a host's login key.
+// DefaultPath returns the API path that puts a host's login key under the default rules.
+func DefaultPath(authPath, host string) string { return Path(authPath, host) + "/default" }
+
+// Status is OpenBao's view of a host's login key. At most one of the two keys is set. If neither is, an
+// operator has turned the key off.
 type Status struct {
-	Public Public `json:"public_key"` // "" if OpenBao requires no key
+	// Public is a key that an operator has asked for, with login_key or through the API.
+	Public Public `json:"public_key"`
+	// DefaultKey is the key of a host without that setting. It must not appear in Public, because
+	// "omen apply --prune" of earlier releases turns off each key there that the fleet file does not ask for.
+	DefaultKey Public `json:"default_key,omitempty"`
+	// FromLogin is true if a login has presented DefaultKey, and no operator has confirmed that root holds it.
+	FromLogin bool `json:"from_login,omitempty"`
+	OneBoot   bool `json:"one_boot,omitempty"` // whether DefaultKey ends if the host loses it in the next reboot
+
 	// RefusedAt is when the host's TPM was last used without the key, if that was within a day.
 	RefusedAt time.Time `json:"refused_at,omitzero"`
-	UsedSince bool      `json:"used_since,omitempty"` // whether the host has logged in with the key after RefusedAt
+	UsedSince bool      `json:"used_since,omitempty"` // whether the key has signed a login after RefusedAt
 }
 
 // RequiredKey returns the key that OpenBao requires, or "". s may be nil.
@@ -83,5 +96,16 @@ func (s *Status) RequiredKey() Public {
 	if s == nil {
 		return ""
 	}
+	return cmp.Or(s.Public, s.DefaultKey)
+}
+
+// OperatorKey returns the required key if it satisfies login_key = true, and otherwise "". s may be nil.
+func (s *Status) OperatorKey() Public {
+	if s == nil {
+		return ""
+	}
 	return s.Public
 }
+
+// IsOff reports whether an operator has turned the key off. s may be nil.
+func (s *Status) IsOff() bool { return s != nil && s.RequiredKey() == "" }

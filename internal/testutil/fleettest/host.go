@@ -33,7 +33,7 @@ type Host struct {
 // NewHost returns a host that is not enrolled.
 func (f *Fleet) NewHost(name string) *Host {
 	f.t.Helper()
-	tpm, err := attacker.NewTPM(f.server.vendor, attacker.P256)
+	tpm, err := attacker.NewTPMWithLoginKey(f.server.vendor, attacker.P256)
 	must.OK(f.t, err)
 	id, err := tpm.ID()
 	must.OK(f.t, err)

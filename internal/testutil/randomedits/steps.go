@@ -53,6 +53,9 @@ func (r *run) pruneService() {
 // gainBeforeLoginKey adds names and secrets together with a login key, which Omen cannot read at first.
 func (r *run) gainBeforeLoginKey() {
 	original := r.file
+	keyless := original
+	keyless.loginKey = "false" // the default key would refuse every login that could show an early gain
+	r.converge(keyless)
 	r.hosts[0].isFaulty = true
 	gains := original.withExtras()
 	gains.loginKey = "true"

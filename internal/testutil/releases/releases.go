@@ -13,6 +13,6 @@ const (
 	Preview4 = "887f97e8"
 )
 
-// Previous is the newest released build, Preview 7. Each release replaces it, here and in test/long.sh. The
+// Previous is the newest released build. Each release replaces it, here and in test/long.sh. The
 // builds above stay only while a test needs their particular behavior.
-const Previous = "d7c4da6e"
+const Previous = "7fae427f"

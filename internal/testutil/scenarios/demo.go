@@ -42,6 +42,10 @@ func DemoParts() []Part {
 			{"auth reboots, is attested again, and gets its secret back", ResumeAttestation},
 			{"The fleet is healthy again", WaitForHealthyFleet},
 		}},
+		// This part comes last, because "omen status" reports the attempt for a day.
+		{Title: "Only root can act as a host", Steps: []Step{
+			{"The user keylime on auth can use the TPM, but cannot log in as the host", CheckKeylimeUserRejected},
+		}},
 	}
 }
 

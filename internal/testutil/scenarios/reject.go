@@ -40,6 +40,18 @@ func CheckUnenrolledHostRejected(ctx context.Context, env *Env) (string, error) 
 	return "stranger: " + result, nil
 }
 
+// CheckKeylimeUserRejected logs in on host auth as the user keylime, who cannot read the login key.
+func CheckKeylimeUserRejected(ctx context.Context, env *Env) (string, error) {
+	result, err := env.Auth.Run(ctx, "sh", "-c", env.Auth.LoginAsKeylimeCommand())
+	if err != nil {
+		return "", err
+	}
+	if result.Code != exitRejected || !strings.Contains(result.Stderr, "refused: login-key") {
+		return "", fmt.Errorf("the login of the user keylime exited with %d:\n%s", result.Code, result.Stderr)
+	}
+	return "login refused by the rule login-key, because only root can read the host's login key", nil
+}
+
 // CheckChangedPCRRejected extends PCR 7 on host auth, as a different Secure Boot policy would. It
 // checks that renewal is rejected, and that the old certificate is still installed and served.
 func CheckChangedPCRRejected(ctx context.Context, env *Env) (string, error) {
