@@ -75,8 +75,8 @@ var ruleHints = map[attest.Rule]string{
 	attest.RulePending: "ask an operator to run \"omen approve <host>\" and enter the code <code>. " + replacedTPMHint +
 		`. Without fleet.toml, see "Approve a waiting host" in /usr/share/doc/omen/docs/plugin/auth-method.md`,
 	attest.RuleUnattested: agent.RestrictionHint,
-	attest.RuleLoginKey: `only root can log in as this host. If the host has lost its login key, see "Repair a lost login key" ` +
-		"in /usr/share/doc/omen/docs/secrets.md",
+	attest.RuleLoginKey: `only root can log in as this host. ` +
+		`If the host has lost its login key, see "Repair a lost login key" in /usr/share/doc/omen/docs/secrets.md`,
 	attest.RuleHostDisabled: `this host is disabled or quarantined, or its TPM (<TPM ID>) is banned. An operator can see when and why with "omen host <host>". ` +
 		`See "Revoke, repair or remove a host" in /usr/share/doc/omen/docs/manage-hosts.md`,
 	attest.RuleTicket: "ask the operator for a new ticket. This one has expired, is not for this TPM (<TPM ID>) and role, or was used by another TPM. If you do not know that" +

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"path"
 	"strings"
 	"syscall"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -180,9 +182,14 @@ func (s fileSnapshot) addTree(t *testing.T, h *testnet.Host, name string) {
 	s[name] = entry
 }
 
-// checkUnchanged checks that two snapshots are equal.
+// checkUnchanged checks that two snapshots are equal, except for a host's first login key. Any login may create
+// that key, and no rollback may delete it.
 func checkUnchanged(t *testing.T, before, after fileSnapshot) {
 	t.Helper()
+	if before[loginkeyfile.Path] == "" {
+		after = maps.Clone(after)
+		delete(after, loginkeyfile.Path)
+	}
 	if diff := cmp.Diff(before, after); diff != "" {
 		t.Errorf("changed on disk (- before, + after):\n%s", diff)
 	}

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -93,7 +94,9 @@ func privateKeyEncodings(t *testing.T, h *testnet.Host) []sensitiveValue {
 	if len(all) == 0 {
 		t.Fatalf("%s has no key", h.Name)
 	}
-	return all
+	loginKey := must.Get(loginkeyfile.Load(h.RootDir() + loginkeyfile.Path))(t)
+	loginKeyPEM := strings.Split(string(must.Get(h.ReadFile(loginkeyfile.Path))(t)), "\n")[1]
+	return append(all, sensitiveValue{"the login key", loginKey.Seed()}, sensitiveValue{"the login key in PEM", []byte(loginKeyPEM)})
 }
 
 // findLeaks returns descriptions of the keys and tokens that data contains.
@@ -111,7 +114,7 @@ func findLeaks(data []byte, secrets []sensitiveValue) (found []string) {
 	return found
 }
 
-// keyFilePattern matches the only paths at which a plaintext private key may be stored. They are on
+// keyFilePattern matches the only paths at which a certificate's plaintext key may be stored. They are on
 // a tmpfs.
 var keyFilePattern = regexp.MustCompile(`^/run/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\.key$`)
 
@@ -128,7 +131,7 @@ func checkFilesForLeaks(ctx context.Context, t *testing.T, h *testnet.Host, sinc
 			continue
 		}
 		found := findLeaks(must.Get(h.ReadFile(name))(t), secrets)
-		if keyFilePattern.MatchString(name) {
+		if keyFilePattern.MatchString(name) || name == loginkeyfile.Path {
 			if !slices.Contains(found, "PRIVATE KEY") {
 				t.Errorf("%s contains no key", name)
 			}

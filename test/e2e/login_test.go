@@ -14,6 +14,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
+	"funlab.casa/omen/internal/host/loginkeyfile"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -50,6 +52,9 @@ func (env *testEnv) login(ctx context.Context, t *testing.T, h *testnet.Host) st
 	var challenge attest.Challenge
 	convertViaJSON(t, must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/challenge", challengeRequest))(t).Data, &challenge)
 	proof := must.Get(prover.Login(ctx, host.Claim{Role: testnet.AgentRole, Audience: testnet.BaoAudience}, &challenge))(t)
+	if key, err := loginkeyfile.Load(h.RootDir() + loginkeyfile.Path); err == nil {
+		proof.LoginKeySignature = loginkey.Sign(key, proof.Quote)
+	}
 	loginRequest := map[string]any{}
 	convertViaJSON(t, proof, &loginRequest)
 	secret := must.Get(client.Logical().WriteWithContext(ctx, "auth/tpm/login", loginRequest))(t)

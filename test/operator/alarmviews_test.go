@@ -38,11 +38,11 @@ func TestEveryAlarmIsInEveryView(t *testing.T) {
 		apply().expect(0, text)
 	}
 
-	ownWords := map[agent.AlarmKind]string{agent.AlarmRenewal: "a failed renewal", agent.AlarmSetup: "A local check", agent.AlarmLoginKey: "login key"}
+	ownWords := map[agent.AlarmKind]string{agent.AlarmRenewal: "a failed renewal", agent.AlarmSetup: "A local check"}
 	kinds := append(agent.AlarmKinds(), "of-a-later-version")
 	for _, kind := range kinds {
 		code := 10
-		if kind == agent.AlarmAttestation || kind == agent.AlarmRestriction { // OpenBao's own records decide
+		if kind == agent.AlarmAttestation || kind == agent.AlarmRestriction || kind == agent.AlarmLoginKey { // OpenBao's own records decide
 			code = 0
 		}
 		wantInViews(string(kind), alarm.Warning, code, cmp.Or(ownWords[kind], "alarm "+string(kind)))

@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -134,6 +135,7 @@ func TestHostCannotDelayItsQuarantineOrRemoval(t *testing.T) {
 type pausingHost struct {
 	rollout.AgentRunner
 	id        attest.TPMID
+	loginKey  loginkey.Public
 	meanwhile func()
 }
 
@@ -145,6 +147,10 @@ func (*pausingHost) JoinedDocument(context.Context, *fleet.Host) ([]byte, error)
 
 func (h *pausingHost) Identify(context.Context, *fleet.Host) (*remote.Identity, error) {
 	return &remote.Identity{TPM: h.id}, nil
+}
+
+func (h *pausingHost) EnsureLoginKey(context.Context, *fleet.Host) (*remote.Identity, error) {
+	return &remote.Identity{TPM: h.id, LoginKey: h.loginKey}, nil
 }
 
 func (h *pausingHost) Join(context.Context, *fleet.Host, []string) ([]remote.InstalledCertificate, bool, error) {
@@ -159,7 +165,7 @@ func applyWithPause(t *testing.T, file string, h *fleettest.Host, meanwhile func
 	var hostErr error
 	p, _ := rollout.Apply(openbao.Open(t.Context()), rollout.Rollout{
 		Fleet: must.Get(fleet.Parse(file, must.Get(os.ReadFile(file))(t)))(t), OnlyHosts: hosts, Options: planner.Options{NamedHosts: hosts},
-		Runner: &pausingHost{id: h.ID, meanwhile: meanwhile}, OnResult: func(r *rollout.Result) { hostErr = r.Err },
+		Runner: &pausingHost{id: h.ID, loginKey: loginkey.PublicOf(h.TPM.LoginKey), meanwhile: meanwhile}, OnResult: func(r *rollout.Result) { hostErr = r.Err },
 	})
 	if err := p.Execute(); err != nil && hostErr == nil {
 		t.Fatal(err)
