@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylime
+
+import (
+	"path/filepath"
+	"strings"
+)
+
+// PayloadSettings returns the settings that keep an attested pull agent from running payloads, with which
+// every Keylime administrator could run code on the host. Omen sends none.
+//
+// It returns nothing if the site has changed one of these settings, or overrides the drop-in with one of them.
+// The three work together, so that site has decided about all of them.
+func (a Attestation) PayloadSettings(root string, p Profile, environment []string) (settings []Setting, err error) {
+	if p.Name != Agent || !a.Covers(Agent) {
+		return nil, nil
+	}
+	existing, sources, err := p.loadWithoutDropIn(root, environment)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range []rule{
+		{key: "payload_script", value: "", stock: "autorun.sh"},
+		{key: "extract_payload_zip", value: "false", stock: "true"},
+		{key: "allow_payload_revocation_actions", value: "false", stock: "true"},
+	} {
+		isStock := strings.EqualFold(existing.Get(r.key, r.stock), r.stock) || sources.isFromVendor(r.key, root)
+		if !isStock || sources.overridesDropIn(r.key, DropIn{Profile: p}.path(root)) {
+			return nil, nil
+		}
+		settings = append(settings, Setting{r.key, r.value})
+	}
+	return settings, nil
+}
+
+// isFromVendor reports whether a file in [VendorDir] is the last to set a key.
+func (s settingSources) isFromVendor(key, root string) bool {
+	return strings.HasPrefix(s[key], filepath.Join(root, VendorDir)+"/")
+}
