@@ -124,6 +124,7 @@ func TestAgentKeyIsOwnedByRunAsUser(t *testing.T) {
 	if mode, uid := h.modeAndOwner(keylimeLiveDir + "/agent.key"); mode != 0o600 || uid != serviceUID {
 		t.Errorf("key: %o of %d", mode, uid)
 	}
+	h = newTestHost(t) // the first host has pinned run_as
 	h.write("etc/keylime/agent.conf.d/001-run_as.conf", "[agent]\nrun_as = \"gone:tss\"\n", 0o440)
 	if err := h.renew(h.agentItem("0.2.9")); !errors.Is(err, ErrMissingUser) {
 		t.Errorf("got %v", err)

@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"path"
 	"strconv"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/keylimeguard"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -52,6 +54,7 @@ func findKeylimeService(ctx context.Context, cfg installerConfig, svc *managedSe
 		// The service must be started as root, and switches to its run_as user by itself. Do not
 		// infer the user from the running process.
 		spec.User = cmp.Or(spec.User, "root")
+		spec.PinFile = path.Join(cfg.StateDir, cfg.Set.Name, keylimeguard.CommandFileName)
 	} else {
 		spec.Default = keylimeUser
 	}

@@ -88,9 +88,16 @@ func checkNewGeneration(ctx context.Context, hs *hostState) error {
 // verifier gives up on an agent after 62 seconds.
 //
 // The returned map lists the services that need a restart, but whose unit the operator has
-// configured to prevent one. Those services keep running.
+// configured to prevent one, or which another user could make act as root. Those services keep running.
 func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedService]error, error) {
 	blocked := map[*managedService]error{}
+	for _, svc := range c.activeServices(hs) {
+		if err := service.PrepareStart(ctx, svc.controller); errors.Is(err, service.ErrUnsafeStart) {
+			blocked[svc] = err
+		} else if err != nil {
+			return nil, notRestartedError(svc, err)
+		}
+	}
 	if !c.next.managed {
 		return blocked, nil
 	}

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/keylimeguard"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/sitefile"
@@ -171,6 +172,10 @@ func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *memb
 		u.Stopped = append(u.Stopped, svc.controller.Name())
 		return runServiceAction(ctx, hs.config, svc, svc.controller.Stop, false)
 	}
+	if err := service.PrepareStart(ctx, svc.controller); errors.Is(err, service.ErrUnsafeStart) {
+		u.warn("%v", err)
+		return nil
+	}
 	u.Restarted = append(u.Restarted, svc.controller.Name())
 	if err := runServiceAction(ctx, hs.config, svc, svc.controller.Restart, false); err != nil {
 		return err
@@ -231,7 +236,7 @@ func emptyStore(store generation.Store) error {
 	errs = append(errs, store.Prune())
 	errs = append(errs, store.RemoveRefused())
 	errs = append(errs, store.RemoveRunDir())
-	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, verifiedNamesFile, generation.AccessName, record.OriginalName} {
+	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, verifiedNamesFile, generation.AccessName, keylimeguard.CommandFileName, record.OriginalName} {
 		errs = append(errs, store.Dir.Remove(name+".new"))
 		// Ignore EISDIR. A directory that was moved aside is kept, because omen-agent did not write
 		// its contents.

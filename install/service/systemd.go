@@ -177,6 +177,9 @@ func Enable(ctx context.Context, names []string) error {
 // A process that restarts its own unit is terminated by that job.
 func BeginRestart(ctx context.Context, name string) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
+		if err := PrepareStart(ctx, &Unit{name: name, bus: bus}); err != nil {
+			return err
+		}
 		_, err := bus.RestartUnitContext(ctx, name, "replace", nil)
 		return err
 	})

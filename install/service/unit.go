@@ -24,6 +24,7 @@ type Unit struct {
 	dynamic           bool // whether the unit sets DynamicUser=
 	env               []string
 	programs          []string
+	isKeylimeAgent    bool // whether the caller says so; other signs count too
 	stateSaved        bool
 	shouldRun         bool    // whether the unit was running or activating before the first restart
 	wasActivating     bool    // whether the unit was activating before the first restart
@@ -141,6 +142,9 @@ func (u *Unit) startDependents(ctx context.Context) error {
 // restart resets the unit's start limit and runs a restart job. Without the reset, a unit at its
 // start limit would stop but not start again.
 func (u *Unit) restart(ctx context.Context) error {
+	if err := PrepareStart(ctx, u); err != nil {
+		return err
+	}
 	u.resetFailed(ctx)
 	return u.runJob(ctx, "restart", u.bus.RestartUnitContext)
 }

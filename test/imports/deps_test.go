@@ -133,7 +133,7 @@ var rules = []importRule{
 	{from: "install", forbidden: []string{module + "attest", module + "issuer", module + "internal"},
 		allow: []string{module + "internal/util/safefs", module + "internal/util/errhint", module + "internal/util/sysquery",
 			module + "internal/util/requestlog", module + "internal/util/wildcard", module + "internal/util/lists", module + "internal/util/sitefile",
-			module + "internal/util/lazyregexp", module + "internal/util/x509util", module + "internal/hookunit"},
+			module + "internal/util/lazyregexp", module + "internal/util/x509util", module + "internal/hookunit", module + "internal/keylimeguard"},
 		why: "install accepts certificates and keys from any source"},
 	{from: "issuer", forbidden: []string{"os", "net/http", "crypto/tls", module + "install", module + "internal/util/safefs", module + "internal/host/bao"}, direct: true,
 		why: "validating an issued certificate needs neither the disk nor the network"},

@@ -58,7 +58,7 @@ var groups = []group{
 // belongs to a group.
 func groupOf(importPath string) (group, bool) {
 	dir := strings.TrimPrefix(importPath, module)
-	if dir == "internal/hookunit" { // a part of install that must not be exported, but that internal/host needs
+	if dir == "internal/hookunit" || dir == "internal/keylimeguard" { // parts of install that must not be exported, but that internal/host needs
 		dir = "install"
 	}
 	var best group

@@ -96,6 +96,9 @@ func (e *keylimeEnv) installManualCertificates(nodes ...keylimeNode) {
 // attestation.
 func (e *keylimeEnv) migrateWithoutAttest(n keylimeNode, uuid string) {
 	before := e.waitForAttestations(uuid) // the agent still uses plain HTTP here
+	// Without this pin, "omen status" would keep a note about the host.
+	n.WriteFile("/etc/systemd/system/keylime_agent.service.d/site-pins.conf", "[Service]\nEnvironment=KEYLIME_AGENT_IMA_ML_PATH="+imaList+"\n")
+	n.mustRun("systemctl daemon-reload")
 	e.mustRun("echo '" + unmanagedHostTable + "' >>fleet.toml")
 	update := `keylime_tenant -c update --uuid ` + uuid + `.*`
 	command := regexp.MustCompile(update).FindString(e.expect(10, "omen plan", update))

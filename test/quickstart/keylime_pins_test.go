@@ -12,12 +12,12 @@ import (
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/releases"
 )
 
 const (
 	pinsSection = "Pin the Keylime agent's settings"
 	listPins    = "ls /etc/systemd/system/*.d/50-omen-login-key.conf"
+	removePins  = "rm /etc/systemd/system/*.d/50-omen-login-key.conf && systemctl daemon-reload"
 
 	// overrideSettings makes an agent without pins stay root, open two of root's files, and mount a tmpfs elsewhere.
 	overrideSettings = `runuser -u keylime -- sh -ec 'mkdir /var/lib/keylime/other; cd /etc/keylime/agent.conf.d; chmod u+w .; cat >60-user.conf' <<END
@@ -43,14 +43,26 @@ func (e *keylimeEnv) installRelease(h *debianHost, commit string, packages ...st
 	}
 }
 
-// The pull agent has Keylime's default settings, and got its login key from a build without pins.
-func TestLoginKeyConfinesPullAgent(t *testing.T) {
+// useKernelPathForIMAList lets the Keylime agents run with the default of ima_ml_path.
+func (n keylimeNode) useKernelPathForIMAList() {
+	n.t.Helper()
+	n.mustRun("rm /etc/keylime/agent.conf.d/10-ima.conf && mount -t tmpfs none /sys/kernel/security && ln -s " + filepath.Dir(imaList) + " /sys/kernel/security/ima")
+}
+
+func (n keylimeNode) mainPID(unit string) string {
+	n.t.Helper()
+	return n.mustRun("systemctl show --value -p MainPID " + unit)
+}
+
+// The pull agent has Keylime's default settings, and was set up by a build without pins.
+func TestPinsConfinePullAgent(t *testing.T) {
 	e := newKeylimeEnvWithoutAgent(t)
 	n := e.addNodeWithoutOmen("node1")
-	e.installRelease(e.debianHost, releases.Preview4, "omen-agent")
-	e.installRelease(n.debianHost, releases.Preview4, "omen-agent")
-	n.mustRun("rm /etc/keylime/agent.conf.d/10-ima.conf && mount -t tmpfs none /sys/kernel/security && ln -s " + filepath.Dir(imaList) + " /sys/kernel/security/ima")
-	uuid := e.attestFreshHosts(n, pullFleet+"login_key = true\n")
+	const pinsNeedLoginKey = "7fae427f"
+	e.installRelease(e.debianHost, pinsNeedLoginKey, "omen-agent")
+	e.installRelease(n.debianHost, pinsNeedLoginKey, "omen-agent")
+	n.useKernelPathForIMAList()
+	uuid := e.attestFreshHosts(n, pullFleet)
 
 	const invocations = "systemctl show --value -p InvocationID keylime_agent keylime_verifier keylime_registrar"
 	before := e.mustRun(invocations) + n.mustRun(invocations)
@@ -63,22 +75,44 @@ func TestLoginKeyConfinesPullAgent(t *testing.T) {
 	}
 
 	e.wantConfined(n, debian.KeylimeAgentService, uuid, "omen-agent renew")
+	n.expect(0, "cat /etc/keylime/agent.conf.d/50-omen.conf", `^payload_script = ""$`)
 
-	e.expect(0, "sed -i 's/login_key = true/login_key = false/' fleet.toml && omen apply node1 --yes")
-	n.expect(2, listPins)
+	e.expect(0, "echo 'login_key = false' >>fleet.toml && omen apply node1 --yes")
+	n.expect(0, listPins, debian.KeylimeAgentService)
+
+	e.checkOverridesBeforeFirstPin(n, uuid)
+	n.mustRun("systemctl stop omen-agent && " + removePins + " && mv 60-user.conf /etc/keylime/agent.conf.d/")
 	n.mustRun("systemctl restart " + debian.KeylimeAgentService)
 	n.waitForSuccess("grep keylime/other /proc/mounts") // the overrides would have worked
 }
 
+// checkOverridesBeforeFirstPin removes the pins after overrideSettings, and then moves the overrides away.
+func (e *keylimeEnv) checkOverridesBeforeFirstPin(n keylimeNode, uuid string) {
+	e.t.Helper()
+	n.mustRun(removePins)
+	previous := n.mainPID(debian.KeylimeAgentService)
+	n.waitForOutput("omen-agent renew 2>&1", "refusing to restart")
+	n.waitForOutput("omen-agent status", `(?i)critical.*agent.conf.d/60-user.conf sets run_as`)
+	e.waitForAttestations(uuid)
+	if n.mainPID(debian.KeylimeAgentService) != previous {
+		e.t.Fatal("the Keylime agent has restarted")
+	}
+
+	n.mustRun("mv /etc/keylime/agent.conf.d/60-user.conf . && omen-agent renew")
+	n.expect(0, "ps -o user= -p "+n.mainPID(debian.KeylimeAgentService), "^keylime")
+	e.waitForAttestations(uuid)
+	e.waitForNoProblems()
+}
+
 // The push agent reads its IMA log from a path of the site's own.
-func TestLoginKeyConfinesPushAgent(t *testing.T) {
+func TestPinsConfinePushAgent(t *testing.T) {
 	e := newKeylimeEnv(t)
 	n := e.addNode("node1")
 	n.shortenPushRetries()
-	uuid := e.attestFreshHosts(n, pushFleet+"login_key = true\n")
+	uuid := e.attestFreshHosts(n, pushFleet)
 	e.waitForNoProblems()
 	e.expect(0, "omen status", "note: .*does not confine")
-	n.expect(2, listPins)
+	n.expect(0, "systemctl show -p Environment "+debian.KeylimePushAgentService, "RUN_AS=", "MEASUREDBOOT_ML_PATH=", "SECURE_SIZE=", "KEYLIME_DIR=")
 
 	e.runPage(n, page{path: "docs/reference/keylime.md", sections: []string{pinsSection}, values: map[string]string{debian.KeylimeAgentService: debian.KeylimePushAgentService}})
 	e.wantConfined(n, debian.KeylimePushAgentService, uuid, "omen-agent renew && systemctl restart "+debian.KeylimePushAgentService)
@@ -92,11 +126,10 @@ func (e *keylimeEnv) wantConfined(n keylimeNode, unit, uuid, restart string) {
 	e.t.Helper()
 	n.mustRun("systemd-tmpfiles --create keylime.conf") // upstream's rules give /etc/keylime to that user
 	n.mustRun(overrideSettings)
-	mainPID := "systemctl show --value -p MainPID " + unit
-	previous := n.mustRun(mainPID)
+	previous := n.mainPID(unit)
 	n.expect(0, restart)
 	e.waitForAttestations(uuid)
-	pid := n.mustRun(mainPID)
+	pid := n.mainPID(unit)
 	if pid == previous {
 		e.t.Fatalf("%s has not restarted", unit)
 	}

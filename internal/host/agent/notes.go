@@ -16,9 +16,7 @@ func (s *State) note(kind, text string) {
 }
 
 func (s *State) assessNotes(f *facts) {
-	if f.confinement != nil && f.confinement.Err != nil {
-		s.note(alarm.NoteUnconfined, "the login key does not confine the Keylime agent: "+joinHints(f.confinement.Err.Error(), PinsHint))
-	}
+	s.assessConfinement(f.confinement)
 	for _, c := range s.Certificates {
 		if probe := f.services[c.Name].probe; probe != nil && probe.LacksIntermediate {
 			s.note(alarm.NoteLeafOnly, c.Name+": the service sends no intermediate CA, so clients that trust only the root reject it")

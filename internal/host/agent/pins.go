@@ -3,78 +3,131 @@
 package agent
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"path/filepath"
+	"slices"
 
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/keylimepins"
 	"funlab.casa/omen/internal/host/statedir"
-	"funlab.casa/omen/internal/shared/loginkey"
+	"funlab.casa/omen/internal/keylimeguard"
+	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
-// PinsHint applies if the login key does not confine the Keylime agent.
-const PinsHint = `see "Pin the Keylime agent's settings" in /usr/share/doc/omen/docs/reference/keylime.md`
+const keylimeStore = install.DefaultStateDir + "/" + keylime.SetName
 
-// agentToConfine returns the Keylime agent's service, if this host has one and needs its login key.
-func (a *Agent) agentToConfine(loginKeyState string) (spec service.Spec, found bool) {
-	if loginKeyState != loginkey.Required {
-		return spec, false
+// keylimeService describes the service of a Keylime certificate.
+func (a *Agent) keylimeService(c *config.Certificate) service.Spec {
+	profile, _ := keylime.Find(c.Profile)
+	spec := service.Spec{Root: a.root(), Unit: c.Service.Unit, Units: profile.Units, Program: profile.Program}
+	if profile.RunsAs {
+		spec.Start = c.Service.Start
+		spec.User = cmp.Or(c.Service.User, "root")
+		spec.PinFile = filepath.Join(keylimeStore, keylimeguard.CommandFileName)
 	}
-	for _, c := range a.config.Certificates {
+	return spec
+}
+
+// keylimeAgentCertificate returns the certificate of this host's Keylime agent, or nil.
+func (a *Agent) keylimeAgentCertificate() *config.Certificate {
+	for i, c := range a.config.Certificates {
 		if profile, _ := keylime.Find(c.Profile); profile.RunsAs {
-			return service.Spec{Root: a.root(), Unit: c.Service.Unit, Units: profile.Units, Program: profile.Program, Start: c.Service.Start}, true
+			return &a.config.Certificates[i]
 		}
 	}
-	return spec, false
+	return nil
 }
 
-// updatePins writes the pins while OpenBao requires the login key. Only an operator's decision removes them.
-// A failure does not stop a renewal, because the status notes missing pins.
-func (a *Agent) updatePins(ctx context.Context, loginKeyState string) {
-	var err error
-	if spec, found := a.agentToConfine(loginKeyState); found {
-		err = keylimepins.Ensure(ctx, spec.Root, spec.Unit)
-	} else if loginKeyState == loginkey.TurnedOff {
-		err = keylimepins.Remove(ctx, a.root())
+// updatePins pins the Keylime agent's settings without waiting for its next restart. A failure does not stop
+// a renewal, because the status notes missing pins.
+func (a *Agent) updatePins(ctx context.Context, _ string) {
+	c := a.keylimeAgentCertificate()
+	// The first installation pins the settings itself, and leaves nothing behind if it is rejected.
+	if c == nil || !statedir.MayExist(filepath.Join(a.root(), keylimeStore, generation.CurrentName)) {
+		return
 	}
-	if err != nil {
-		a.log.Warn("cannot update the pinned settings of the Keylime agent", "error", err)
+	if err := keylimepins.Ensure(ctx, a.keylimeService(c)); err != nil {
+		a.log.Warn("cannot pin the settings of the Keylime agent", "error", err)
 	}
 }
 
-// Confinement is the result of checking the Keylime agent's pinned settings.
+// Confinement is the result of checking whether another user can make a Keylime service act as root.
 type Confinement struct {
-	Err        error    // why the login key does not confine the Keylime agent
+	HasAgent   bool     // whether this host has a Keylime agent to check
+	Err        error    // why the pins do not confine the Keylime agent
 	Overridden []string // descriptions of the settings that a pin overrides
+
+	refusals []Alarm // for the services that omen-agent refuses to restart
 }
 
-// Confinement returns nil unless this host has a login key and a Keylime agent.
+// Confinement checks this host's Keylime services.
 func (a *Agent) Confinement(ctx context.Context, s *State) *Confinement {
-	if s.saved.LoginKey != loginkey.Required {
-		return nil
+	result := a.checkPins(ctx, s)
+	for _, c := range a.config.Certificates {
+		if profile, _ := keylime.Find(c.Profile); profile.Program == "" {
+			continue
+		}
+		if err := checkSafeStart(ctx, a.keylimeService(&c)); errors.Is(err, service.ErrUnsafeStart) {
+			result.refusals = append(result.refusals, Alarm{AlarmSetup, alarm.Critical, c.Name, joinHints(err.Error(), errhint.Of(err))})
+		}
 	}
-	spec, found := a.agentToConfine(s.saved.LoginKey)
-	if !found {
-		return a.confinementOfSiteAgent(ctx)
-	}
-	overridden, err := keylimepins.Check(ctx, spec)
-	return &Confinement{Err: err, Overridden: overridden}
+	return &result
 }
 
-// confinementOfSiteAgent checks a Keylime agent that is not in agent.toml. omen-agent pins nothing there, because
+func checkSafeStart(ctx context.Context, spec service.Spec) error {
+	controller, err := service.Find(ctx, spec)
+	if err != nil {
+		return err
+	}
+	defer controller.Close()
+	return service.CheckSafeStart(ctx, controller)
+}
+
+func (a *Agent) checkPins(ctx context.Context, s *State) Confinement {
+	c := a.keylimeAgentCertificate()
+	if c == nil {
+		return a.checkPinsOfSiteAgent(ctx)
+	}
+	isInstalled := slices.ContainsFunc(s.Certificates, func(other Certificate) bool { return other.Name == c.Name && other.Serial != "" })
+	if !isInstalled { // the first installation writes the pins
+		return Confinement{}
+	}
+	overridden, err := keylimepins.Check(ctx, a.keylimeService(c))
+	return Confinement{HasAgent: true, Err: err, Overridden: overridden}
+}
+
+// checkPinsOfSiteAgent checks a Keylime agent that is not in agent.toml. omen-agent pins nothing there, because
 // the site has not handed the unit over.
-func (a *Agent) confinementOfSiteAgent(ctx context.Context) (result *Confinement) {
+func (a *Agent) checkPinsOfSiteAgent(ctx context.Context) (result Confinement) {
 	units, err := keylimepins.InstalledUnits(ctx)
 	if err != nil && statedir.MayExist(filepath.Join(a.root(), keylime.ConfigDir)) {
-		return &Confinement{Err: err}
+		return Confinement{HasAgent: true, Err: err}
 	}
 	for _, unit := range units {
 		overridden, err := keylimepins.Check(ctx, service.Spec{Root: a.root(), Unit: unit})
-		result = &Confinement{Err: err, Overridden: overridden}
+		result = Confinement{HasAgent: true, Err: err, Overridden: overridden}
 		if err != nil {
 			break
 		}
 	}
 	return result
+}
+
+func (s *State) assessConfinement(c *Confinement) {
+	if c == nil {
+		return
+	}
+	for _, refusal := range c.refusals {
+		s.AddAlarm(refusal)
+	}
+	if c.Err != nil {
+		s.note(alarm.NoteUnconfined, "omen-agent does not confine the Keylime agent: "+joinHints(c.Err.Error(), keylimeguard.PinsHint))
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"testing"
 
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/testutil/must"
@@ -54,9 +55,13 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 		h.wantResult("keylime-units", Warning, "keylime_agent.service: the unit is not enabled")
 	},
 	"keylime-agent-pins": func(t *testing.T) {
-		h := newKeylimeAgentHost(t, keylime.Agent)
-		h.writeFile("var/lib/omen-agent/state/status.json", `{"login_key": "required"}`, 0o600)
-		h.wantResult("keylime-agent-pins", Warning, "has no systemd unit")
+		h := newKeylimeAgentHost(t, keylime.PushAgent)
+		item := install.Item{Name: "agent", Profile: keylime.PushAgent, CA: h.ca.pem, Service: install.Service{Start: []string{"/bin/sleep"}}}
+		change := must.Get(h.newInstaller().Install(t.Context(), []install.Item{item}))(t)
+		must.OK(t, change.Close())
+		h.wantOK("keylime-agent-pins")
+		must.OK(t, os.Chown(h.path("etc/keylime"), 4711, 4712))
+		h.wantResult("keylime-agent-pins", Warning, "another program starts")
 	},
 	"keylime-agent-address": func(t *testing.T) {
 		const check, remote = "keylime-agent-address", "registrar_ip = \"10.10.2.62\"\n"

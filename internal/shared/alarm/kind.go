@@ -22,7 +22,7 @@ const (
 // The kinds of note, which describe something that may be intended. A report lists a note as an alarm of the
 // level [Info], which every plugin stores, and which an older omen ignores. On the host, a note is no alarm.
 const (
-	NoteUnconfined = "keylime-unconfined" // the login key does not confine the Keylime agent
+	NoteUnconfined = "keylime-unconfined" // the pinned settings do not confine the Keylime agent
 	NoteLeafOnly   = "leaf-only"          // a service sends no intermediate CA
 	NoteDroppedKey = "dropped-key"        // the latest value of a secret lacks a key of the previous value
 	NoteOtherJob   = "other-job"          // another job may write the certificates

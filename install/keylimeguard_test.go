@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package install
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
+)
+
+const userDropIn = "etc/keylime/agent.conf.d/70-user.conf"
+
+// keepAgentRoot writes the drop-in with which the user keylime would make the Keylime agent stay root.
+func (h *testHost) keepAgentRoot() {
+	h.write(userDropIn, "[agent]\nrun_as = \"\"\n", 0o644)
+	h.chown(userDropIn, serviceUID)
+}
+
+func TestStartCommandOfAgentGetsPins(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	h.keepAgentRoot()
+	before := h.pid("keylime_agent")
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	pid := h.pid("keylime_agent")
+	environment := string(must.Get(os.ReadFile("/proc/" + pid + "/environ"))(t))
+	if pid == before || !strings.Contains(environment, "KEYLIME_AGENT_RUN_AS=keylime:tss\x00") {
+		t.Errorf("process %s follows %s, with %q", pid, before, environment)
+	}
+	if _, uid := h.modeAndOwner(keylimeLiveDir + "/agent.key"); uid != serviceUID {
+		t.Errorf("the key belongs to %d", uid)
+	}
+}
+
+func TestAgentThatWouldStayRootKeepsRunning(t *testing.T) {
+	h := newTestHost(t)
+	h.startPlainAgent(recentAgentVersionJSON)
+	items := func() []Item { return []Item{h.item("registrar", keylime.Registrar), h.agentItem("0.2.9")} }
+	h.keepAgentRoot()
+	for _, isRollback := range []bool{false, false, true} {
+		d := h.deliver(Order{Installer: h.installer, Items: items(), Back: isRollback})
+		must.OK(t, d.Err)
+		if len(d.Services) != 1 || d.Services[0] != keylime.Registrar || len(d.Doubts) != 1 || !strings.Contains(d.Doubts[0].Reason, userDropIn) {
+			t.Errorf("restarted %v, unverified %v", d.Services, d.Doubts)
+		}
+	}
+	if stale := must.Get(h.installer.ProbeServices(t.Context(), items()))(t).Stale; len(stale) > 0 {
+		t.Errorf("%v would be renewed in vain", stale)
+	}
+	result := must.Get(h.installer.Uninstall(t.Context(), items()))(t)
+	if len(result.Restarted) > 0 || !strings.Contains(strings.Join(result.Warnings, " "), userDropIn) {
+		t.Errorf("the uninstallation has restarted %v, with the warnings %v", result.Restarted, result.Warnings)
+	}
+}
+
+// writeDropInOfEarlierBuild installs a Keylime agent whose drop-in lacks the payload settings.
+func (h *testHost) writeDropInOfEarlierBuild() {
+	h.t.Helper()
+	must.OK(h.t, h.renew(h.agentItem("0.2.9")))
+	earlier, _, found := strings.Cut(h.read(agentDropIn), "payload_script = \"\"\n")
+	if !found {
+		h.t.Fatalf("payload scripts are on:\n%s", earlier)
+	}
+	h.write(agentDropIn, earlier, 0o440)
+}
+
+func TestPayloadSettingsWaitForNextRenewal(t *testing.T) {
+	h := newAttestedHost(t, "")
+	h.writeDropInOfEarlierBuild()
+	if names := must.Get(h.installer.LackingAttestation(t.Context(), []Item{h.agentItem("0.2.9")}))(t); len(names) > 0 {
+		t.Errorf("an upgrade would restart %v", names)
+	}
+	h.writeDropInOfEarlierBuild()
+}
+
+func TestPayloadSettingsLeaveReadOnlyDropInAlone(t *testing.T) {
+	for _, hasSettings := range []bool{false, true} {
+		h := newAttestedHost(t, "")
+		h.writeDropInOfEarlierBuild()
+		if hasSettings {
+			must.OK(t, h.renew(h.agentItem("0.2.9")))
+		}
+		nstest.Run(t, "chattr", "+i", h.path(agentDropIn))
+		err := h.renew(h.agentItem("0.2.9"))
+		nstest.Run(t, "chattr", "-i", h.path(agentDropIn))
+		must.OK(t, err)
+	}
+}
