@@ -76,7 +76,7 @@ func (a *Agent) recordLoginKeyState(ctx context.Context, session *bao.Session) {
 	if a.tpm.LookOnly {
 		return
 	}
-	a.updatePins(ctx, session.Metadata[loginkey.Metadata])
+	a.updatePins(ctx)
 	previous := a.loadState().LoginKey
 	state := ""
 	switch session.Metadata[loginkey.Metadata] {

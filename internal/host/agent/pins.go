@@ -47,7 +47,7 @@ func (a *Agent) keylimeAgentCertificate() *config.Certificate {
 
 // updatePins pins the Keylime agent's settings without waiting for its next restart. A failure does not stop
 // a renewal, because the status notes missing pins.
-func (a *Agent) updatePins(ctx context.Context, _ string) {
+func (a *Agent) updatePins(ctx context.Context) {
 	c := a.keylimeAgentCertificate()
 	// The first installation pins the settings itself, and leaves nothing behind if it is rejected.
 	if c == nil || !statedir.MayExist(filepath.Join(a.root(), keylimeStore, generation.CurrentName)) {

@@ -45,7 +45,7 @@ func TestAgentIsPinnedWithoutLoginKey(t *testing.T) {
 	systemd.SetUnit("keylime_push_model_agent.service", nil)
 	a := newKeylimeTestAgent(t, keylime.Agent, "site.service")
 	must.OK(t, os.MkdirAll(keylimeStore+"/current", 0o755))
-	a.updatePins(t.Context(), "")
+	a.updatePins(t.Context())
 	for _, unit := range []string{"site.service", "keylime_push_model_agent.service"} {
 		if pins := must.Get(keylimeguard.ReadPins("/etc/systemd/system/" + unit + ".d/" + keylimeguard.DropInName))(t); len(pins) != 5 {
 			t.Errorf("%s has the pins %v", unit, pins)

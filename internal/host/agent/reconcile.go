@@ -24,7 +24,7 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 	}
 	a.moveDamagedStateAside()
 	a.reconcileSecrets(ctx)
-	a.updatePins(ctx, a.loadState().LoginKey) // a repair may restart the Keylime agent
+	a.updatePins(ctx)
 	s := a.repair(ctx)
 	for _, setState := range s.Sets {
 		if setState.TrustErr != nil {
