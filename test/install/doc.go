@@ -8,6 +8,6 @@
 // installed only into temporary file systems. Run the tests with "make test-long", or with "go test
 // -tags long ./test/install".
 //
-// agentimage_test.go is quick, and part of "make test". It tests the guards of the script that installs
-// the Keylime agent from its image.
+// agentimage_test.go and containerfiles_test.go are quick, and part of "make test". They test the guards
+// of the scripts in dist/keylime.
 package install

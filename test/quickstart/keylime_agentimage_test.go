@@ -213,7 +213,7 @@ podman run --detach --read-only --name keylime-agent --network host --tmpfs /var
 	--env KEYLIME_AGENT_CONTACT_IP=` + hostAddress(s.node.name) + ` --env KEYLIME_AGENT_REGISTRAR_IP=` + hostAddress(s.name) + ` \
 	` + agentImage + ` >/dev/null 2>&1`)
 	s.node.waitForSuccess("podman logs keylime-agent; ss -Hltn | grep -q :9002")
-	s.mustRun("cp policy.json /tmp/ && keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy /tmp/policy.json")
+	s.mustRun("mkdir -p -m 0700 " + tenantDir + " && cp policy.json " + tenantDir + " && keylime_tenant -c addruntimepolicy --runtime-policy-name base --runtime-policy " + tenantDir + "/policy.json")
 	s.mustRun("keylime_tenant -c add -t " + hostAddress(s.node.name) + " --uuid " + s.uuid + " --runtime-policy-name base")
 	s.waitForAttestations(s.uuid)
 }

@@ -59,6 +59,8 @@ func TestKeylimeUnderComposeIsTakenOver(t *testing.T) {
 	s.takeOverComposeSite()
 	s.trustWebhookCA()
 	s.checkTenantScript()
+	s.checkWritableFileIsRefused("/etc/keylime/logging.conf")
+	s.checkWritableProjectIsNotRead()
 	s.renew()
 	s.rebootWithSealedKeys()
 	s.cutPowerBeforeUrgentRenewal()
@@ -130,6 +132,22 @@ func (s *containerSite) checkComposeUnits() {
 
 	s.mustRun("systemctl restart docker.service")
 	s.waitForServers()
+}
+
+// checkWritableProjectIsNotRead checks that the units do not even run Compose to stop a server.
+func (s *containerSite) checkWritableProjectIsNotRead() {
+	const override = composeProject + "/compose.override.yaml"
+	before := s.serverProcesses()
+	s.mustRun("chmod g+w " + override)
+	s.expect(1, "keylime_tenant -c cvlist", override+" has mode 664")
+	s.expect(1, "systemctl restart keylime_verifier.service")
+	s.waitForOutput("journalctl --unit=keylime_verifier.service", override+" has mode 664")
+	if s.serverProcesses() != before {
+		s.t.Error("the unit has run Compose with a writable project")
+	}
+
+	s.mustRun("chmod g-w " + override + " && systemctl restart keylime_verifier.service")
+	s.waitForAttestations(s.uuid)
 }
 
 // takeOverComposeSite follows the migration guide. Its first attempt overlooks a TLS variable.

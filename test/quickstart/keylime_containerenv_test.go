@@ -46,6 +46,7 @@ done`
 
 const (
 	serverUnits    = "keylime_verifier.service keylime_registrar.service"
+	tenantDir      = "/var/lib/keylime-tenant"
 	migrationGuide = "docs/migrate.md#migrate-an-existing-keylime-deployment"
 )
 

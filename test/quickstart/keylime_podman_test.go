@@ -37,6 +37,7 @@ func TestKeylimeUnderPodmanIsTakenOver(t *testing.T) {
 	s.prepareMigration("/root")
 	s.finishMigration()
 	s.checkTenantScript()
+	s.checkWritableFileIsRefused("/etc/keylime/logging.conf")
 	s.renew()
 	s.expect(0, "sha256sum --check --quiet site.sha256")
 

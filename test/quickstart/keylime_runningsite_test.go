@@ -120,26 +120,30 @@ func (s *containerSite) finishMigration() {
 	s.expect(0, "omen runtime-policy check base node1", "lacks 0 of")
 }
 
-// sshWrapper looks for the control socket on the host and in the tenant's container, just before omen
-// closes the socket. The tenant's script runs the program whose name it has.
-const sshWrapper = `#!/bin/sh
-if [ "$5 $6" = "-O exit" ]; then
-	stat --format=%F "$4" >/root/socket-on-host 2>&1
-	/root/probe/stat --format=%F "$4" >/root/socket-in-container 2>&1
-fi
-exec /usr/bin/ssh "$@"
-`
-
 // checkTenantScript uses the tenant's script as a site's own scripts would.
 func (s *containerSite) checkTenantScript() {
 	s.follow("docs/keylime-containers.md#run-keylimes-commands")
 	s.expect(0, `printf 'one\ntwo\nthree\n' | while read host; do keylime_tenant -c cvlist >/dev/null 2>&1 && echo $host; done`, `\Aone\ntwo\nthree$`)
-	s.expect(0, "cp policy.json /tmp/input.json && keylime-policy create runtime --base-policy /tmp/input.json --output=/tmp/new.json && cat /tmp/new.json", "/usr/bin/true")
-	s.expect(0, "keylime_tenant -c addruntimepolicy --runtime-policy-name from-tmp --runtime-policy=/tmp/new.json && keylime_tenant -c listruntimepolicy", "from-tmp")
+	s.expect(0, "cp policy.json "+tenantDir+"/input.json && keylime-policy create runtime --base-policy "+tenantDir+"/input.json --output="+tenantDir+"/new.json && cat "+tenantDir+"/new.json", "/usr/bin/true")
+	s.expect(0, "keylime_tenant -c addruntimepolicy --runtime-policy-name from-file --runtime-policy="+tenantDir+"/new.json && keylime_tenant -c listruntimepolicy", "from-file")
 
-	s.WriteFile("/root/wrapper/ssh", sshWrapper)
-	s.mustRun("chmod +x wrapper/ssh && mkdir probe && ln -s /usr/local/bin/keylime_tenant probe/stat")
-	s.mustRun("PATH=/root/wrapper:$PATH omen apply --yes node1")
-	s.expect(0, "cat socket-on-host", "^socket$")
-	s.expect(0, "cat socket-in-container", "omen-ssh-.*No such file")
+	// The script runs the program whose name it has.
+	s.mustRun("touch /tmp/on-host && mkdir probe && ln -s /usr/local/bin/keylime_tenant probe/stat")
+	s.expect(1, "probe/stat /tmp/on-host", "No such file")
+
+	s.mustRun("openssl genrsa 2048 | openssl rsa -pubout >ima.pem")
+	s.expect(0, "omen runtime-policy create signed omen-agent_*_amd64.deb --ima-key ima.pem", `Created runtime policy "signed"`)
+}
+
+// checkWritableFileIsRefused gives a file to another user. Neither the tenant nor the verifier may start.
+func (s *containerSite) checkWritableFileIsRefused(path string) {
+	refusal := path + " belongs to the user nobody"
+	s.mustRun("chown nobody " + path)
+	s.expect(1, "keylime_tenant -c cvlist", refusal)
+	s.expect(1, "systemctl restart keylime_verifier.service")
+	s.waitForOutput("journalctl --unit=keylime_verifier.service", refusal)
+
+	s.mustRun("chown root " + path + " && systemctl restart keylime_verifier.service")
+	s.waitForServers()
+	s.waitForAttestations(s.uuid)
 }

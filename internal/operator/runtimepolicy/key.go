@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"os"
 	"slices"
 
 	"funlab.casa/omen/internal/util/safefs"
@@ -37,6 +38,14 @@ func readKey(file string) ([]byte, error) {
 		return nil, errors.New("not a single certificate or public key in PEM or DER format")
 	}
 	return x509.MarshalPKIXPublicKey(key)
+}
+
+func copyKeyFile(source, target string) error {
+	data, err := safefs.ReadFile(source, maxKeySize)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(target, data, 0o600)
 }
 
 // parseKeyring returns the keys in a policy's verification-keys. Like Keylime, it finds no keys in

@@ -224,7 +224,11 @@ func (c *change) build(ctx context.Context, base []byte) ([]byte, error) {
 		}
 		args = append(args, "--"+option, file)
 	}
-	for _, file := range c.keyFiles {
+	for i, original := range c.keyFiles {
+		file := filepath.Join(dir, fmt.Sprintf("key-%d", i))
+		if err := copyKeyFile(original, file); err != nil {
+			return nil, err
+		}
 		args = append(args, "--add-ima-signature-verification-key="+file)
 	}
 	if output, err := runKeylimePolicy(ctx, dir, args...); err != nil {

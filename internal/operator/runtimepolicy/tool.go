@@ -28,13 +28,17 @@ const (
 //
 // Python evaluates parts of Keylime's logging configuration, which the user keylime may own, so the program
 // gets an empty configuration in tempDir. With /dev/null, Keylime would fall back to /etc/keylime.
+//
+// If the program runs in a container, the tenant's script mounts only tempDir, so every file in args must
+// be in that directory.
 func runKeylimePolicy(ctx context.Context, tempDir string, args ...string) (string, error) {
 	logging := filepath.Join(tempDir, "logging.conf")
 	if err := os.WriteFile(logging, nil, 0o600); err != nil {
 		return "", err
 	}
 	var output []byte
-	err := streamTool(ctx, toolInput{env: []string{"KEYLIME_LOGGING_CONFIG=" + logging}}, readInto(&output), "keylime-policy", args...)
+	env := []string{"KEYLIME_LOGGING_CONFIG=" + logging, "OMEN_TENANT_DIR=" + tempDir}
+	err := streamTool(ctx, toolInput{env: env}, readInto(&output), "keylime-policy", args...)
 	return string(output), err
 }
 
