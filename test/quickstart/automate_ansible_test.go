@@ -96,6 +96,8 @@ func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
 	const settingsFlag = `-e '{"omen_agent_settings": "alarm.command = [\"/bin/true\"]"}'`
 	e.runPlaybook(settingsFlag, changedRecapPattern)
 	host.mustRun("grep /bin/true /etc/omen-agent/agent.toml")
+	host.runAndMatch("0", "stat --format=%a /etc/omen-agent/{agent.toml,ansible-join-arguments}", `\A600\s+600\s*\z`)
+	host.runAndMatch("1", "journalctl | grep 'ansible.*alarm[.]command'")
 	e.runPlaybook(settingsFlag, unchangedRecapPattern)
 }
 

@@ -43,7 +43,10 @@ func packageSpecs(version string, agent, operator generatedFiles) []packageSpec 
 
 // agentPackage returns the spec of the omen-agent package.
 func agentPackage(generated generatedFiles) packageSpec {
-	const units = "/usr/lib/systemd/system/"
+	const (
+		units    = "/usr/lib/systemd/system/"
+		restrict = "dist/agent/restrict.sh"
+	)
 	return packageSpec{
 		program: program.Agent, section: "admin", binaryPath: "/usr/bin/" + program.Agent,
 		summary: "TPM-attested certificates from OpenBao for Keylime and other services",
@@ -84,8 +87,8 @@ never leave the host, and by default are sealed to its TPM.`,
 		// Without this name, "omen apply" refuses the package for a host with a login key.
 		provides: []string{"omen-agent-login-key"},
 		scripts: map[string]map[string][]string{
-			"deb": {"postinst": {"dist/deb/postinst.sh"}, "prerm": {"dist/deb/prerm.sh"}, "postrm": {"dist/deb/postrm.sh"}},
-			"rpm": {"postinst": {"dist/rpm/post.sh"}, "prerm": {"dist/rpm/preun.sh"}, "postrm": {"dist/rpm/postun.sh"}},
+			"deb": {"postinst": {"dist/deb/postinst.sh", restrict}, "prerm": {"dist/deb/prerm.sh"}, "postrm": {"dist/deb/postrm.sh"}},
+			"rpm": {"postinst": {"dist/rpm/post.sh", restrict}, "prerm": {"dist/rpm/preun.sh"}, "postrm": {"dist/rpm/postun.sh"}},
 		},
 		lintianOverrides: "dist/deb/omen-agent.lintian-overrides",
 	}

@@ -5,6 +5,7 @@ package join
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 
@@ -42,6 +43,9 @@ func (d *configDir) preserveBackup() error {
 		}
 		name, err := d.unusedBackupName()
 		if err != nil {
+			return err
+		}
+		if err := os.Chmod(joinDir.ProcPath(backupName), os.FileMode(configMode(backup.Mode))); err != nil {
 			return err
 		}
 		if err := joinDir.RenameInto(backupName, d.Dir, name); err != nil {

@@ -201,17 +201,23 @@ func (d *configDir) removeJoinDir() error {
 }
 
 // writeFiles writes each file to the join directory atomically and durably. The draft of agent.toml
-// gets the given mode, the record of its settings is private, and all other files get 0644.
+// gets the given mode and the group of agent.toml. The record of its settings is private, and all other
+// files get 0644.
 //
 // The order matters for crash safety. The names are sorted, so the draft is written first, and
 // readStage does not report stageJoining while the draft exists.
 func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
+	group, err := d.groupOf(d.configName)
+	if err != nil {
+		return err
+	}
 	return d.inJoinDir(func(joinDir *safefs.Dir) error {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			f := safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(files[name])}
 			switch name {
 			case draftName:
 				f.Mode = mode
+				f.GID = group
 			case config.AppliedName:
 				f.Mode = config.AppliedMode
 			}
@@ -224,6 +230,15 @@ func (d *configDir) writeFiles(files map[string]string, mode uint32) error {
 		}
 		return nil
 	})
+}
+
+// groupOf returns the group for a file that replaces name. A site may let that group read the file.
+func (d *configDir) groupOf(name string) (int, error) {
+	info, err := d.Stat(name)
+	if info.Kind == safefs.Absent {
+		return os.Getegid(), err
+	}
+	return info.GID, err
 }
 
 // commit atomically replaces agent.toml with the draft. It first hard-links the existing

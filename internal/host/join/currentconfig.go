@@ -30,6 +30,19 @@ type currentConfig struct {
 	profiles []string       // profiles of the [[certificate]] tables
 }
 
+// privateMode is the mode of agent.toml and of the files with its settings, because a command in them can
+// hold a token.
+const privateMode = 0o600
+
+// configMode returns the mode for the successor or the backup of an agent.toml. Mode 0644 comes from the
+// usual umask, or from an earlier release. Any other mode is the site's choice.
+func configMode(current uint32) uint32 {
+	if current == 0o644 {
+		return privateMode
+	}
+	return current
+}
+
 // machineTables lists the tables that describe only the local machine, and do not tie it to a
 // fleet.
 var machineTables = []string{"tpm", "seal", "boot", "metrics", "alarm", "secret", "profile"}
@@ -41,7 +54,7 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	current := &currentConfig{mode: 0o644, tpm: *tpm, tables: map[string]any{}}
+	current := &currentConfig{mode: privateMode, tpm: *tpm, tables: map[string]any{}}
 	files, err := d.listJoinDir()
 	if err != nil {
 		return nil, err
@@ -63,7 +76,7 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 		return nil, err
 	}
 	current.text = string(config.NormalizeText(file.Content))
-	current.mode = file.Mode
+	current.mode = configMode(file.Mode)
 	var parsed struct {
 		Certificates []struct{ Profile string } `toml:"certificate"`
 	}

@@ -91,7 +91,11 @@ func identify(ctx context.Context, tpm config.TPM) (*agent.Identity, error) {
 
 // replaceFile atomically and durably writes a file in the directory of agent.toml.
 func (d *configDir) replaceFile(name string, content []byte, mode uint32) error {
-	if err := d.Replace(safefs.File{Name: name, Mode: mode, UID: os.Geteuid(), GID: os.Getegid(), Content: content}); err != nil {
+	group, err := d.groupOf(name)
+	if err != nil {
+		return err
+	}
+	if err := d.Replace(safefs.File{Name: name, Mode: mode, UID: os.Geteuid(), GID: group, Content: content}); err != nil {
 		return err
 	}
 	return d.Sync()

@@ -50,6 +50,7 @@ func TestJoin(t *testing.T) {
 	t.Run("units", func(t *testing.T) { testRollbackRestoresUnits(t, sim) })
 	t.Run("record", func(t *testing.T) { testRecordFollowsConfig(t, sim) })
 	t.Run("continue", func(t *testing.T) { testContinue(t, sim) })
+	t.Run("private files", func(t *testing.T) { testSettingsArePrivate(t, sim) })
 	t.Run("EK certificate", testSetEKCertificate)
 }
 

@@ -22,8 +22,8 @@ import (
 )
 
 // A join with --no-wait saves its command in a file if the host still needs approval. A systemd
-// unit then continues the join, even across reboots, and removes the file. The command contains no
-// secrets.
+// unit then continues the join, even across reboots, and removes the file. The file is private, because it
+// has the settings for agent.toml.
 const (
 	pendingJoinUnit = "omen-agent-join.service"
 	pendingJoinName = "waiting.json" // stored next to agent.toml
@@ -86,7 +86,7 @@ func (j *Join) handOverToUnit(ctx context.Context) (bool, error) {
 	if err := os.MkdirAll(filepath.Dir(j.ConfigPath), 0o755); err != nil {
 		return false, err
 	}
-	if err := safefs.WriteFile(j.pendingJoinPath(), j.encodePendingJoin(), 0o644); err != nil {
+	if err := safefs.WriteFile(j.pendingJoinPath(), j.encodePendingJoin(), privateMode); err != nil {
 		return false, err
 	}
 	if err := service.Enable(ctx, []string{pendingJoinUnit}); err != nil {

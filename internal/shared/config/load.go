@@ -213,6 +213,8 @@ func permissionHint(path string, err error) string {
 		return "omen-agent reads only files that no user but root can change or replace"
 	case errors.Is(err, errReadableByOthers):
 		return "omen-agent needs a file that only root can read. Another program that needs the content must have its own copy"
+	case errors.Is(err, os.ErrPermission) && os.Geteuid() != 0:
+		return "run the command as root"
 	case errors.Is(err, safefs.ErrTooLarge):
 		return "shorten " + path + ", or check that it is the right file"
 	default:

@@ -7,6 +7,8 @@
     stdin: "{{ omen_agent_settings | default(omit) }}"
   vars:
     omen_agent_flags: "{{ ['--settings=-', '--prune'] if omen_agent_settings is defined else [] }}"
+    # Ansible would copy the settings into the host's log, which other users may read.
+    ansible_no_target_syslog: true
   register: omen_agent_join
   changed_when: omen_agent_join.rc == 0 and not (omen_agent_join.stdout | from_json).already
   failed_when: omen_agent_join.rc not in [0, 9]
@@ -19,7 +21,7 @@
     content: |
       {{ omen_agent_join_arguments | join(' ') }}
     dest: /etc/omen-agent/ansible-join-arguments
-    mode: "0644"
+    mode: "0600"
 
 - name: Report the result of the join
   when: not ansible_check_mode
