@@ -21,10 +21,7 @@ import (
 	"funlab.casa/omen/tss2"
 )
 
-const (
-	maxFileSize = 1 << 20
-	tenantHint  = "run this command as root on the tenant's host. To test the connection to the verifier, run: keylime_tenant -c listruntimepolicy"
-)
+const maxFileSize = 1 << 20
 
 // config is the effective configuration of a Keylime component.
 type config struct{ keylime.Settings }

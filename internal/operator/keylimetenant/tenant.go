@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/tenanthint"
 )
 
 // maxResponseSize exceeds the largest policy that a verifier accepts by default.
@@ -34,7 +35,8 @@ type Tenant struct {
 func Open(ctx context.Context) (*Tenant, error) {
 	t, err := open(ctx)
 	if err != nil {
-		return nil, errhint.Errorf(cmp.Or(errhint.Of(err), tenantHint), "connect to the verifier: %w", err)
+		hint := "run this command as root on the tenant's host. To test the connection to the verifier, " + listPoliciesHint()
+		return nil, errhint.Errorf(cmp.Or(errhint.Of(err), hint), "connect to the verifier: %w", err)
 	}
 	return t, nil
 }
@@ -71,7 +73,7 @@ func (t *Tenant) Policy(ctx context.Context, name string) ([]byte, error) {
 	}
 	err := t.session.Do(ctx, probe.Request{Path: "/allowlists/" + name, Limit: maxResponseSize}, &response)
 	if probe.NotFound(err) {
-		return nil, errhint.Errorf("to list the policies, run: keylime_tenant -c listruntimepolicy", "%w %q", ErrNoPolicy, name)
+		return nil, errhint.Errorf(listPoliciesHint(), "%w %q", ErrNoPolicy, name)
 	}
 	return []byte(response.Results.Policy), err
 }
@@ -87,4 +89,8 @@ func (t *Tenant) StorePolicy(ctx context.Context, name string, policy []byte, ex
 		return errhint.Errorf(`choose another name, or extend the policy with "omen runtime-policy add"`, "the verifier already has a runtime policy %q", name)
 	}
 	return err
+}
+
+func listPoliciesHint() string {
+	return "list the policies" + tenanthint.AsKeylimeUser("keylime_tenant -c listruntimepolicy")
 }

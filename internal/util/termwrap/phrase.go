@@ -17,7 +17,7 @@ type phrase struct {
 func (p phrase) startsColumn() bool { return len(p.gap) > 1 }
 
 // programs lists the programs with which the commands in messages begin.
-var programs = strings.Fields(`apt bao cat chattr chmod chown cp dnf dpkg export findmnt fuser install journalctl keylime_tenant ln ls man mkdir mount mv namei
+var programs = strings.Fields(`apt bao cat chattr chmod chown cp dnf dpkg env export findmnt fuser install journalctl keylime_tenant ln ls man mkdir mount mv namei
 	omen omen-agent openssl restorecon rm ss ssh ssh-keygen ssh-keyscan sudo systemctl timedatectl udevadm update-ca-certificates useradd usermod`)
 
 // proseWords lists words that follow a program's name only in a sentence. A word that is missing here
