@@ -40,6 +40,8 @@ while read -r package program _; do
 done < <(grep -hv '^#' test/setup/packages-*.txt)
 
 cd "$home/source"
+# goroot holds the Go that root's settings have selected. The user nobody lacks those settings, and could
+# not download the toolchain that go.mod names.
 exec setpriv --reuid=nobody --regid="$(id -g nobody)" --clear-groups env --ignore-environment \
-	PATH="$home/goroot/bin:/usr/bin:/bin" HOME="$home/cache" GOMODCACHE="$home/modules" GOPROXY=off GOGC=400 \
+	PATH="$home/goroot/bin:/usr/bin:/bin" HOME="$home/cache" GOMODCACHE="$home/modules" GOPROXY=off GOTOOLCHAIN=local GOGC=400 \
 	go test -short -count=1 -vet=off "$@" ./...

@@ -25,7 +25,8 @@ jobs:
     # The tests expect Debian 12, and create namespaces and mounts. They need an init process to
     # reap orphans, and temporary directories that are not on an overlay.
     container: &debian
-      image: golang:1.26.8-bookworm
+      # The image sets GOTOOLCHAIN=local, so keep its version equal to the toolchain line of go.mod.
+      image: golang:1.26.12-bookworm
       options: --privileged --init --shm-size 4g --volume /tmp --volume /var/tmp
     steps:
       - &checkout
@@ -40,7 +41,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        go: [go1.26.8, go1.27.3]
+        go: [go1.26.12, go1.27.3]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container: *debian

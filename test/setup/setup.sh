@@ -27,7 +27,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 check_go() {
     local output
     output=$(cd "$checkout" && "${GO:-go}" list -m 2>&1) ||
-        die "cannot run Go: $output" "install Go $(sed -n 's/^go //p' "$checkout/go.mod") or newer. If sudo hides it, run: sudo env \"PATH=\$PATH\" make ..."
+        die "cannot run Go: $output" "install Go $(sed -n 's/^toolchain go//p' "$checkout/go.mod") or newer, which an older Go must download. If sudo hides it, run: sudo env \"PATH=\$PATH\" make ..."
 }
 
 # download_modules fills Go's module cache, because tests build programs in namespaces that have no

@@ -40,8 +40,11 @@ copy /etc/resolv.conf /etc/hosts /etc/pip.conf "$HOME/.config/pip" \
     /etc/ssl/certs/ca-certificates.crt /usr/local/share/ca-certificates
 apt-config dump | sed -n '/^Acquire::https\?::Proxy/p' >"$root/etc/apt/apt.conf.d/90proxy"
 
-goroot=$(go env GOROOT)
-share "$goroot"
+# The system gets the installed Go, which downloads go.mod's toolchain as it would for a new user. Its
+# path here may be in root's home directory, which other users cannot enter.
+goroot=/usr/local/go
+mkdir -p "$root$goroot"
+mount --bind -o ro "$(GOTOOLCHAIN=local go env GOROOT)" "$root$goroot"
 go_settings=(GOPROXY GOSUMDB GONOSUMDB)
 if [[ -z ${EMPTY_CACHES:-} ]]; then
     share "$(go env GOMODCACHE)" rw
@@ -53,7 +56,7 @@ environment=("PATH=$goroot/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin
 for name in "${go_settings[@]}"; do
     environment+=("$name=$(go env "$name")")
 done
-for name in {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY PIP_{INDEX_URL,TRUSTED_HOST,CERT,DEFAULT_TIMEOUT}; do
+for name in GOTOOLCHAIN {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY PIP_{INDEX_URL,TRUSTED_HOST,CERT,DEFAULT_TIMEOUT}; do
     [[ ! -v $name ]] || environment+=("$name=${!name}")
 done
 
