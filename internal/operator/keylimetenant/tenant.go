@@ -13,7 +13,6 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/tenanthint"
 )
 
 // maxResponseSize exceeds the largest policy that a verifier accepts by default.
@@ -92,5 +91,5 @@ func (t *Tenant) StorePolicy(ctx context.Context, name string, policy []byte, ex
 }
 
 func listPoliciesHint() string {
-	return "list the policies" + tenanthint.AsKeylimeUser("keylime_tenant -c listruntimepolicy")
+	return "list the policies" + errhint.AsKeylimeUser("keylime_tenant -c listruntimepolicy")
 }
