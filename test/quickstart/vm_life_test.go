@@ -63,11 +63,13 @@ func (s *site) setUp() {
 }
 
 // refuseKeylimeUser checks that root has never lacked the login key, and that the Keylime agent's user cannot
-// log in. omen-agent stands in for an intruder's client, so it gets its own state and a readable event log.
+// log in. omen-agent stands in for an intruder's client, so it gets its own state, and readable copies
+// of the event log and agent.toml.
 func (s *site) refuseKeylimeUser() {
 	s.mustRun("! journalctl --unit=openbao | grep 'without its login key'")
 	const logIn = `unshare --mount sh -ec 'mount -t tmpfs -o mode=755,uid=$(id -u keylime) none $0; ` +
 		`cat $1 >$0/log; chmod 644 $0/log; mount --bind $0/log $1; ` +
+		`install -m 644 /etc/omen-agent/agent.toml $0/; mount --bind $0/agent.toml /etc/omen-agent/agent.toml; ` +
 		`exec setpriv --reuid=keylime --regid=tss --clear-groups omen-agent login' /var/lib/omen-agent /sys/kernel/security/tpm0/binary_bios_measurements`
 	s.guest.runAndMatch("3", logIn, "refused: login-key")
 	s.waitForSuccess("journalctl --unit=openbao | grep 'without its login key'")

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -30,7 +31,8 @@ func (w PackageWarning) Problem() string {
 		hosts += fmt.Sprintf(" and %d more", len(w.Hosts)-maxNames)
 	}
 	if w.Policy == "" {
-		return hosts + ` will fail attestation unless the runtime policy allows this package. On the tenant's host, find POLICY with "keylime_tenant -c listruntimepolicy", and first run:`
+		return hosts + ` will fail attestation unless the runtime policy allows this package. On the tenant's host, find POLICY` +
+			errhint.AsKeylimeUser("keylime_tenant -c listruntimepolicy") + ", and first run:"
 	}
 	return fmt.Sprintf("%s will fail attestation unless runtime policy %q allows this package. If you have not done so, first run on the tenant's host:", hosts, w.Policy)
 }

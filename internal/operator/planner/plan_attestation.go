@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -252,11 +253,11 @@ func (c *comparison) warnAboutMTLS(h *fleet.Host, record openbao.Host, stored ke
 	if !h.Runs("agent") || hasCertificate {
 		return
 	}
-	const warningFormat = "WARNING: %s: %s mTLS off. The verifier stops attesting such an agent once it has a certificate. To resume attestation, run this on the tenant's host: %s"
+	const warningFormat = "WARNING: %s: %s mTLS off. The verifier stops attesting such an agent once it has a certificate. To resume attestation, run this on the tenant's host%s"
 	if c.observed.Keylime.Outage() != nil {
 		if h.Attest != fleet.On {
 			c.warnf(warningFormat, h.Name, "check whether its Keylime agent was added to the verifier with",
-				keylimestatus.UpdateCommand(keylimestate.Agent{UUID: "UUID", Address: h.KeylimeAddress("agent")})+", adding the options for its policies")
+				errhint.AsKeylimeUser(keylimestatus.UpdateCommand(keylimestate.Agent{UUID: "UUID", Address: h.KeylimeAddress("agent")}))+", adding the options for its policies")
 		}
 		return
 	}
@@ -265,7 +266,7 @@ func (c *comparison) warnAboutMTLS(h *fleet.Host, record openbao.Host, stored ke
 			continue
 		}
 		if h.Attest != fleet.On || agent.Failing {
-			c.warnf(warningFormat, h.Name, "the Keylime agent "+agent.UUID+" was added to the verifier with", keylimestatus.UpdateCommand(agent))
+			c.warnf(warningFormat, h.Name, "the Keylime agent "+agent.UUID+" was added to the verifier with", errhint.AsKeylimeUser(keylimestatus.UpdateCommand(agent)))
 		}
 	}
 }
