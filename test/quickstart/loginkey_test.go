@@ -5,7 +5,6 @@
 package quickstart
 
 import (
-	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/host/loginkeyfile"
