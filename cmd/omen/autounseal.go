@@ -67,11 +67,11 @@ func (c *autoUnsealCommand) Run(s *session) error {
 	return c.setUp(s, m)
 }
 
-// turnOff asks only in a terminal, because scripts run it without --yes.
+// turnOff deletes the stored key shares. It needs no confirmation if there are none.
 func (c *autoUnsealCommand) turnOff(s *session, m autounseal.Machine) error {
 	hasShares, err := m.HasShares()
 	mayHaveShares := hasShares || err != nil
-	if mayHaveShares && s.isInteractive() {
+	if mayHaveShares {
 		termsafe.Fprintf(s.stderr, "WARNING: this deletes the stored key shares. Without your own copies, you can never unseal OpenBao again.\n")
 		if err := s.confirm(c.Yes, "Continue?"); err != nil {
 			return err

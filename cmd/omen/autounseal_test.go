@@ -212,7 +212,7 @@ func TestAutoUnsealStoresAndSubmitsShares(t *testing.T) {
 	}
 	f.withLock(func() { f.status["type"] = "static" })
 	f.runAndExpect(f.nonInteractiveCommand(), "", 0, "omen auto-unseal --off")
-	f.runAndExpect(autoUnsealCommand{Off: true}, "", 0, "unseal OpenBao manually")
+	f.runAndExpect(autoUnsealCommand{Off: true, Yes: true}, "", 0, "unseal OpenBao manually")
 	f.withLock(func() { f.status["type"] = "shamir" })
 	f.runAndExpect(autoUnsealCommand{AtStart: true}, "", exitOther, "hint: as root, run: omen auto-unseal")
 	f.storeShares()
@@ -248,6 +248,20 @@ func TestAutoUnsealWarnsBeforeItsQuestions(t *testing.T) {
 			t.Errorf("--off, answer %s: %s", answer, output)
 		}
 	}
+}
+
+func TestAutoUnsealOffNeedsYesInScripts(t *testing.T) {
+	f := newUnsealFixture(t)
+	f.storeShares()
+	f.runAndExpect(autoUnsealCommand{Off: true}, "y\n", exitUsage, "use --yes")
+	if f.readSharesFile() == "" {
+		t.Fatal("the key shares were deleted without a confirmation")
+	}
+	f.runAndExpect(autoUnsealCommand{Off: true, Yes: true}, "", 0, "No key shares are stored")
+	if f.readSharesFile() != "" {
+		t.Error("--yes has left the key shares")
+	}
+	f.runAndExpect(autoUnsealCommand{Off: true}, "", 0, "No key shares are stored") // nothing is left to confirm
 }
 
 // writeHook is an io.Writer that calls the function on each write and discards the data.

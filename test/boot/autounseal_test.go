@@ -56,7 +56,7 @@ func TestAutoUnsealLifecycle(t *testing.T) {
 
 	t.Log("--off")
 	s.mustShell(correctSharesPipe + "omen auto-unseal --yes --unit secrets --tpm " + s.tpmDevice())
-	s.wantOutput("omen auto-unseal --off", "unseal OpenBao manually")
+	s.wantOutput("omen auto-unseal --off --yes", "unseal OpenBao manually")
 	s.wantNoLeftovers()
 	s.wantOutput("omen auto-unseal --off", "unseal OpenBao manually")
 	s.mustShell("bao status; systemctl reset-failed secrets; systemctl restart secrets")
