@@ -74,8 +74,8 @@ func TestLoginAgainstOpenBao(t *testing.T) {
 	must.OK(t, s.root.Sys().EnableAuthWithOptions("tpm", &api.EnableAuthOptions{Type: pluginName}))
 	s.write("auth/tpm/config", map[string]any{"virtual_roots": string(tpmsim.TestCA(t).PEM()), "audiences": testAudience})
 	secret := s.write("auth/tpm/role/keylime", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0,2,4,7", "token_policies": "keylime"})
-	// Expect two warnings: the role has no boot check, and it accepts the EK class "virtual".
-	if secret == nil || len(secret.Warnings) != 2 {
+	// The only warning is for the EK class "virtual". A role needs no boot check.
+	if secret == nil || len(secret.Warnings) != 1 {
 		t.Errorf("role warns %v", secret)
 	}
 	s.write("auth/tpm/role/service", map[string]any{"way_in": "allow-list", "ek_classes": "virtual", "pcrs": "0", "token_type": "service"})

@@ -217,9 +217,6 @@ func addRoleWarnings(resp *logical.Response, r *role) {
 			resp.AddWarning(fmt.Sprintf("PCR %d can be reset after boot: it proves nothing about how a machine booted", pcr))
 		}
 	}
-	if len(r.Baselines) == 0 && r.mode(bootpolicy.SecureBoot) == bootpolicy.Off {
-		resp.AddWarning("no boot check is enabled: only hosts with pcr_digests or a signed boot policy are checked")
-	}
 	for check, pcr := range map[bootpolicy.Check]int{
 		bootpolicy.SecureBoot: 7, bootpolicy.SecureBootKeys: 7, bootpolicy.BootComponents: 4,
 	} {
