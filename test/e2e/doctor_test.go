@@ -18,7 +18,7 @@ import (
 
 // TestDoctorPassesOnHealthyHosts checks that "omen-agent doctor" finds no problem on the two
 // Keylime hosts, and skips only inapplicable checks. Warnings are allowed only for known weaknesses
-// of the test environment, such as the software TPM.
+// of the test environment, such as the missing event log.
 func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 	ctx, env := sharedEnv(t)
 	for _, h := range []*testnet.Host{env.Spire, env.Auth} {
@@ -29,7 +29,7 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 		var results []doctor.Result
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &results))
 		// The memory check warns if the machine that runs the test uses swap.
-		allowedWarnings := []string{"keylime-agent-identity", "keylime-ima", "tpm-software", "tpm-measurements", "tpm-event-log", "memory"}
+		allowedWarnings := []string{"keylime-agent-identity", "keylime-ima", "tpm-measurements", "tpm-event-log", "memory"}
 		notApplicable := []string{"tpm-accepted", "keylime-units", "keylime-agent-pins", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "metrics-listen", "sinks", "workload-api", "secrets", "alarm", "replaced-files"}
 		if h == env.Spire {
 			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity", "keylime-ima")

@@ -59,8 +59,8 @@ func (h *testHost) wantDoctorClean() {
 			flagged = append(flagged, r.Check)
 		}
 	}
-	if !slices.Equal(flagged, []string{"tpm-software"}) || !slices.Contains(passed, "tpm-event-log") || !slices.Contains(passed, "login") {
-		h.T.Errorf("doctor flagged %v, want only tpm-software:\n%s", flagged, h.Output("omen-agent", "doctor"))
+	if len(flagged) > 0 || !slices.Contains(passed, "tpm-event-log") || !slices.Contains(passed, "login") {
+		h.T.Errorf("doctor flagged %v, want nothing:\n%s", flagged, h.Output("omen-agent", "doctor"))
 	}
 }
 

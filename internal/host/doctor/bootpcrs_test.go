@@ -23,7 +23,7 @@ func TestSHA1OnlyTPMLogsInWithWarning(t *testing.T) {
 	results, err := h.newDoctor().Examine(t.Context())
 	must.OK(t, err)
 	for _, r := range results {
-		if r.Status == Problem && r.Area != AreaInstall || r.Status == Warning && strings.HasPrefix(r.Check, "tpm-") != slices.Contains([]string{"tpm-pcr-banks", "tpm-software"}, r.Check) {
+		if r.Status == Problem && r.Area != AreaInstall || r.Status == Warning && strings.HasPrefix(r.Check, "tpm-") != (r.Check == "tpm-pcr-banks") {
 			t.Errorf("%+v", r)
 		}
 		if r.Check == "tpm-pcr-banks" && !strings.Contains(r.Hint, "the sha256 bank must be active") {

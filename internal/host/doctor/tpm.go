@@ -73,8 +73,8 @@ func tpmChecks() []Check {
 		},
 		{
 			Name: "tpm-software", Area: AreaTPM, dependsOn: needs, run: checkSoftwareTPM,
-			Description: "The TPM is a hardware or firmware TPM, and not a software or virtual one.",
-			Hint:        "use a software TPM only for tests, because root on the machine that runs it can clone this host. A role accepts such a TPM only with ek_classes=virtual",
+			Description: "The check shows who made the TPM, and whether it is a software or virtual TPM.",
+			Hint:        "the TPM must respond, which the check tpm-device tests",
 		},
 		{
 			Name: "tpm-lockout", Area: AreaTPM, dependsOn: needs, run: checkLockout,
@@ -159,7 +159,7 @@ func checkSoftwareTPM(ctx context.Context, env *checkEnv) []Result {
 	properties := env.queryTPM(ctx).properties
 	if isSoftwareTPM(properties) {
 		vendor := strings.Join(strings.Fields(properties.Manufacturer+" "+properties.Vendor), " ")
-		return warningResult("", "", "this is a software or virtual TPM (%s)", vendor)
+		return okResult("", "a software or virtual TPM (%s)", vendor)
 	}
 	return okResult("", "made by %s", properties.Manufacturer)
 }

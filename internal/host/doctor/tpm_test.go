@@ -90,9 +90,9 @@ var tpmCheckTests = map[string]func(*testing.T){
 	},
 	"tpm-software": func(t *testing.T) {
 		h := newHostWithTPM(t)
-		h.wantResult("tpm-software", Warning, "is a software or virtual TPM")
+		h.wantResult("tpm-software", OK, "a software or virtual TPM")
 		h.tpm["device"] = quoted(startTPMPropertyProxy(t, h.sim, map[tpm2.TPMPT]uint32{tpm2.TPMPTManufacturer: 0x49465800, tpm2.TPMPTVendorString1: 0x534c4239, tpm2.TPMPTVendorString2: 0x36373000}))
-		h.wantOK("tpm-software")
+		h.wantResult("tpm-software", OK, "made by IFX")
 	},
 	"tpm-lockout": func(t *testing.T) {
 		h := newHostWithTPM(t)
