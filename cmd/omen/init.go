@@ -40,7 +40,8 @@ type initCommand struct {
 func (*initCommand) Help() string {
 	return `Registers the plugin, enables the TPM auth method and creates the CAs and the staff policies in a running
 OpenBao. It shows what is missing, and asks for confirmation once. Existing settings are kept.
-If it is interrupted, run it again to continue.
+If it is interrupted, run it again to continue. It exits with 10 if hosts cannot get certificates from the CA
+that the fleet already uses.
 
 omen connects to OpenBao as bao does, with BAO_ADDR, BAO_CACERT, and either BAO_TOKEN or the token from "bao
 login".
@@ -81,7 +82,7 @@ func (c *initCommand) run(s *session) error {
 		printEach(s.stderr, "note: %s\n", plan.Notes)
 	}
 	if c.Commands {
-		printEach(s.stderr, "WARNING: %s\n", plan.Warnings)
+		printEach(s.stderr, "WARNING: %s\n", slices.Concat(plan.Warnings, plan.Problems))
 		return s.printCommands(plan)
 	}
 	if len(plan.Steps) > 0 {
@@ -100,11 +101,15 @@ func (c *initCommand) run(s *session) error {
 	}
 	f := bao.Fleet()
 	output := initOutput{Version: server.Version, Addresses: f.Addresses, PKI: f.PKI.Path, JoinDocument: f.Digest, Steps: stepsDone, Seal: server.Seal}
+	output.Problems = plan.Problems
 	output.remote = !slices.ContainsFunc(server.Nodes, (*openbao.Node).IsLocal)
 	if len(bao.Child().Hosts()) == 0 { // a failed read only adds the sample
 		output.sample = sampleFleetFile(f.Document)
 	}
-	return showResultOrError(s, bao, output, printInitResult)
+	if err := showResultOrError(s, bao, output, printInitResult); err != nil {
+		return err
+	}
+	return errorIfDifferent(len(output.Problems) > 0)
 }
 
 // options converts the flags to the options of the setup.
@@ -149,12 +154,18 @@ type initOutput struct {
 	JoinDocument string   `json:"join_document"`
 	Steps        int      `json:"steps_done"`
 	Seal         string   `json:"seal"`
+	Problems     []string `json:"problems,omitempty"` // why the fleet's CAs are unusable
 
 	remote bool     // this machine is not a node, so it cannot tell whether auto-unseal is set up
 	sample []string // lines of a first fleet file; empty if the fleet has hosts
 }
 
 func printInitResult(w io.Writer, output initOutput) {
+	if len(output.Problems) > 0 {
+		printEach(w, "OpenBao is not ready: %s.\n", output.Problems)
+		termsafe.Fprintf(w, "hint: %s\n", termsafe.Text(openbao.UnusableCAHint))
+		return
+	}
 	termsafe.Fprintf(w, "OpenBao is ready: hosts reach it at %s, and %s signs their certificates.\n", strings.Join(output.Addresses, ", "), output.PKI)
 	if hasAutoUnseal, _ := (autounseal.Machine{}).IsSetUp(); output.Seal == autounseal.Shamir && !hasAutoUnseal && !output.remote {
 		termsafe.Fprintf(w, "After a restart, no host can renew until you unseal OpenBao. To unseal it automatically, run: omen auto-unseal\n")

@@ -41,7 +41,10 @@ func TestExpiredDefaultIssuerIsDiagnosed(t *testing.T) {
 	}
 
 	f.Write("site/config/issuers", map[string]any{"default": expired})
-	runOmenLine(t, command).expect(0, "no host can renew")
+	repaired := runOmenLine(t, command+" --keylime")
+	repaired.expect(10, "OpenBao is not ready", "expired at", "publish the join document")
+	repaired.expectAbsent("OpenBao is ready")
+	runOmenLine(t, command+" --output json").expect(10, `"problems"`, `"steps_done": 0`)
 
 	got := runOmenLine(t, "status")
 	got.expect(10, "expired", "The CA cannot issue certificates")

@@ -23,6 +23,9 @@ type Plan struct {
 	// Warnings are the last lines before the question. Each says what the operator risks by agreeing.
 	Warnings []string `json:"-"`
 
+	// Problems are the faults that remain after the steps have run. Only the operator can repair them.
+	Problems []string `json:"-"`
+
 	// OnWait, if not nil, is called once if Execute has to wait for another operator.
 	OnWait func() `json:"-"`
 

@@ -41,6 +41,8 @@ type fixture struct {
 	issuers      map[string]*openbao.CA // keyed by "MOUNT/ID"
 	mounts       openbao.Mounts
 	document     joindoc.Document
+	issuerUsage  string // of each default issuer
+	isRevoked    bool   // whether each default issuer is revoked
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -50,6 +52,7 @@ func newFixture(t *testing.T) *fixture {
 		Version: joindoc.Version, Addresses: []string{f.Server.URL}, AuthPath: "auth/tpm", Role: "omen",
 		ServerCA: x509util.EncodePEM(f.Server.Certificate()), PKI: joindoc.Mount{Path: "pki_int"},
 	}
+	f.issuerUsage = "crl-signing,issuing-certificates"
 	f.mount("pki_root", rootMountDescription)
 	f.mount("pki_int", SignerMountDescription)
 	f.useRoot()
@@ -145,6 +148,7 @@ func (f *fixture) serve() {
 		f.Set(ca.Path()+"/json", chain)
 		if ca.Default {
 			f.Set(ca.Mount+"/issuer/default/json", chain)
+			f.Set(ca.Mount+"/issuer/default", openbao.Fields{"key_id": ca.KeyID, "usage": f.issuerUsage, "revoked": f.isRevoked})
 		}
 	}
 	for mount, list := range lists {
@@ -154,7 +158,7 @@ func (f *fixture) serve() {
 
 const noSteps = "the plan has no steps"
 
-// describePlan returns the error of a plan, or else its commands and notes.
+// describePlan returns the error of a plan, or else its commands, problems and notes.
 func describePlan(p *plan.Plan) string {
 	if err := p.Err(); err != nil {
 		return "error: " + err.Error()
@@ -162,6 +166,9 @@ func describePlan(p *plan.Plan) string {
 	lines := p.Commands()
 	if len(lines) == 0 {
 		lines = []string{noSteps}
+	}
+	for _, problem := range p.Problems {
+		lines = append(lines, "problem: "+problem)
 	}
 	return strings.Join(append(lines, p.Notes...), "\n") + "\n"
 }

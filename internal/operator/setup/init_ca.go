@@ -78,7 +78,9 @@ func (i *initializer) planPKI() {
 	if i.isMounted && i.defaultChains[path] != nil {
 		noteMissingPathLimits(i.Plan, i.Bao.CAs(path), i.desired.PKI.Roots())
 	}
-	i.checkExpiry(path)
+	if i.checkUsable(&i.current.PKI, i.desired.PKI, i.explainHostRejection) {
+		i.noteExpiry(path)
+	}
 	i.planSettings(path)
 	i.planRootCRL(path)
 }
@@ -86,22 +88,6 @@ func (i *initializer) planPKI() {
 // separateMountHint offers new mounts instead of a path that is taken.
 func (i *initializer) separateMountHint(path string) string {
 	return "pass " + termsafe.Command("--pki", unusedMountName(i.mounts, path)) + " to give Omen a separate mount with a new CA, which affects no other client"
-}
-
-// checkExpiry refuses to adopt a mount whose default issuer has expired. The fleet's current mount gets
-// only a note, because "omen init" also repairs and upgrades the rest of the setup.
-func (i *initializer) checkExpiry(path string) {
-	chain := i.defaultChains[path]
-	if chain == nil || time.Now().Before(chain[0].NotAfter) {
-		i.noteExpiry(path)
-		return
-	}
-	message := fmt.Sprintf("the default issuer of %s, %q, expired at %s", path, x509util.CommonName(chain[0]), termsafe.Time(chain[0].NotAfter))
-	if path == i.current.PKI.Path {
-		i.Notef("%s, so no host can renew: %s", message, openbao.UnusableCAHint)
-		return
-	}
-	i.Bao.Failf(openbao.UnusableCAHint, "%s", message)
 }
 
 // noteExpiry adds a note about the first CA of a mount that expires within 180 days. A root that
@@ -130,6 +116,7 @@ func (i *initializer) planKeylime() {
 		i.createRoot(path, "Keylime Clients CA", clientsMountDescription, openbao.Fields{"key_bits": 256, "max_path_length": 0})
 	}
 	i.desired.KeylimeClients = new(i.documentMount(path, i.current.KeylimeClients))
+	i.checkUsable(i.current.KeylimeClients, *i.desired.KeylimeClients, explainClientRejection)
 	i.planSettings(path)
 }
 

@@ -4,6 +4,7 @@ package setup
 
 import (
 	"crypto/x509"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -25,16 +26,24 @@ func (i *initializer) checkFleetNames(mount string) {
 		chain = []*x509.Certificate{{PermittedDNSDomains: permittedDomainsFor(i.opts.Domains, new(x509.Certificate))}}
 		hint = "add the name's domain with another --domain flag"
 	}
+	if excluded := i.findExcludedName(chain); excluded != "" {
+		i.Bao.Failf(hint+". If the host no longer needs the name, first remove it from fleet.toml and prune it", "the CA in %s cannot sign %s", mount, excluded)
+	}
+}
+
+// findExcludedName describes a name of an enrolled host that the name constraints in chain exclude. It
+// returns "" if there is none.
+func (i *initializer) findExcludedName(chain []*x509.Certificate) string {
 	for _, role := range i.hostRoles() {
 		cert, _ := program.CertificateByName(strings.TrimPrefix(role.Name, role.Host()+"."))
 		for _, name := range role.Names() {
 			isOptional := cert.Keylime && fleet.IsLoopback(name) // "omen apply" omits it if necessary
 			if !isOptional && !fleet.ConstraintsAllow(chain, name) {
-				i.Bao.Failf(hint+". If the host no longer needs the name, first remove it from fleet.toml and prune it",
-					"the CA in %s cannot sign %s, which host %s has in %s", mount, name, role.Host(), role.Path())
+				return fmt.Sprintf("%s, which host %s has in %s", name, role.Host(), role.Path())
 			}
 		}
 	}
+	return ""
 }
 
 // checkWildcards records an error if a host's wildcard covers an address that OpenBao is about to publish.

@@ -128,6 +128,7 @@ func (i *initializer) deferRemainingSteps() {
 		if followUp.HasDeferredSteps { // a node has lost the plugin again
 			return errhint.Errorf(`run the same command again`, "the plugin is repaired, but the setup is not complete")
 		}
+		i.Problems = followUp.Problems
 		if len(followUp.Steps) > 0 {
 			i.FollowUp = followUp
 		}

@@ -77,10 +77,12 @@ func (f *initFixture) plan() *plan.Plan {
 	return p
 }
 
-type initCases map[string]struct {
+type initCase struct {
 	change         func(*initFixture)
 	want, unwanted string
 }
+
+type initCases map[string]initCase
 
 // run plans omen init for each case, after the common changes and the case's own change.
 func (cases initCases) run(t *testing.T, common ...func(*initFixture)) {
