@@ -16,6 +16,7 @@ require (
 	github.com/google/go-tpm v0.9.8 // TPM commands, sessions, templates and MakeCredential. Use package tpm2, never legacy
 	github.com/hashicorp/go-hclog v1.6.3 // the logger of OpenBao's plugin protocol (MPL-2.0, linked)
 	github.com/hashicorp/go-plugin v1.8.0 // OpenBao's plugin protocol, used directly because the SDK's server makes more RPCs per login (MPL-2.0, linked)
+	github.com/hashicorp/go-secure-stdlib/parseutil v0.2.0 // parses durations as OpenBao does; its client links it too (MPL-2.0, linked)
 	github.com/hashicorp/go-version v1.9.0 // orders plugin versions as OpenBao does (MPL-2.0, linked)
 	github.com/hashicorp/golang-lru/v2 v2.0.7 // bounded caches of records and of verified EKs; OpenBao's SDK links it too (MPL-2.0, linked)
 	github.com/hashicorp/hcl v1.0.1-vault-7 // parses policies and bao's token helper configuration as OpenBao does; its client links it too (MPL-2.0, linked)
@@ -53,7 +54,6 @@ require (
 	github.com/hashicorp/go-multierror v1.1.1 // indirect
 	github.com/hashicorp/go-retryablehttp v0.7.8 // indirect
 	github.com/hashicorp/go-secure-stdlib/mlock v0.1.3 // indirect
-	github.com/hashicorp/go-secure-stdlib/parseutil v0.2.0 // indirect
 	github.com/hashicorp/go-secure-stdlib/strutil v0.1.2 // indirect
 	github.com/hashicorp/go-sockaddr v1.0.7 // indirect
 	github.com/hashicorp/go-uuid v1.0.3 // indirect

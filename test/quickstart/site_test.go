@@ -119,13 +119,13 @@ func TestExistingClientOfOpenBaoKeepsWorking(t *testing.T) {
 	}
 	output := bao.mustRun("omen init --pki pki_int" + initFlags)
 	t.Log(output)
-	if strings.Contains(output, "omen ca replace") || !strings.Contains(output, "bao read pki_int/crl/rotate") {
-		t.Error("omen init must name the delay of revocations, and must not advise a rotation")
+	if strings.Contains(output, "omen ca replace") {
+		t.Error("omen init must not advise a rotation")
 	}
 	bao.mustRun(siteClientScript)
 	const revoke = `serial=$(bao write -field=serial_number pki_int/issue/lab common_name=a.example.test) && bao write pki_int/revoke serial_number=$serial`
 	const isOnCRL = `bao read -field=certificate pki_int/cert/crl | openssl crl -noout -text | grep -i ${serial//:/}`
-	bao.mustRun(revoke + " && bao read pki_int/crl/rotate && " + isOnCRL)
+	bao.mustRun(revoke + " && " + isOnCRL)
 
 	web := f.enrolWebHost(t, "web3", ".")
 	bao.mustRun(siteClientScript)
@@ -143,7 +143,7 @@ func TestExistingClientOfOpenBaoKeepsWorking(t *testing.T) {
 	if output := bao.mustRun("bao policy list && bao secrets list"); strings.Contains(output, "omen") {
 		t.Errorf("the uninstallation has left:\n%s", output)
 	}
-	bao.mustRun("bao write pki_int/config/crl auto_rebuild=false && " + revoke + " && " + isOnCRL)
+	bao.mustRun(revoke + " && " + isOnCRL)
 	bao.runAndMatch("0", "bao read -field=expiry pki_int/config/crl", "^48h$")
 }
 

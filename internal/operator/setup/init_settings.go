@@ -6,9 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/go-secure-stdlib/parseutil"
+
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // planSettings tunes a PKI mount for many short-lived certificates. OpenBao's defaults suit a few
@@ -29,9 +30,11 @@ func (i *initializer) planSettings(path string) {
 	}
 	addIfNeeded("never let certificates outlive the CA", i.capExpiryChanges(path),
 		"any client's certificate will be cut short at the CA's expiry")
-	// Without auto_rebuild, the CRL expires after three days.
-	addIfNeeded("renew the CRL automatically", i.changesToEnable(path+"/config/crl", "auto_rebuild"),
-		"revocations will no longer reach the CRL at once. After each of your own, run: "+termsafe.Command("bao", "read", path+"/crl/rotate"))
+	if isForeignMount(i.mounts, path) {
+		addIfNeeded("renew the CRL every five minutes", i.foreignCRLChanges(path), "any client's revocation will reach the CRL within six minutes")
+	} else { // without auto_rebuild, the CRL expires after three days
+		addIfNeeded("renew the CRL automatically", i.changesToEnable(path+"/config/crl", "auto_rebuild"), "")
+	}
 	// The tidy operation keeps certificates for three days after they expire. Until then, a
 	// certificate can be revoked by its serial number.
 	addIfNeeded("remove expired certificates", i.changesToEnable(path+"/config/auto-tidy", "enabled", "tidy_cert_store", "tidy_revoked_certs"),
@@ -41,6 +44,35 @@ func (i *initializer) planSettings(path string) {
 	if len(allChanges) > 0 {
 		i.Add("configure "+path+" for all certificates that it issues: "+strings.Join(effects, ", "), allChanges...)
 	}
+}
+
+// foreignCRLChanges returns the change to the CRL of a mount that omen did not create, or nil.
+//
+// With auto_rebuild, OpenBao publishes a revocation only when the CRL's grace period begins. A mount that has
+// other clients therefore does not get auto_rebuild. An earlier build may have turned it on, but so may the site,
+// whose CRL would expire without it. So omen undoes the delay with a longer grace period, which is harmless in
+// both cases. A mount that only serves the fleet gets the same settings, because nothing else renews its CRL.
+func (i *initializer) foreignCRLChanges(mount string) []openbao.Change {
+	const defaultGracePeriod, interval = "12h", 5 * time.Minute
+	path := mount + "/config/crl"
+	config := openbao.Get[struct {
+		Expiry      string
+		Disable     bool
+		AutoRebuild bool   `json:"auto_rebuild"`
+		GracePeriod string `json:"auto_rebuild_grace_period"`
+		EnableDelta bool   `json:"enable_delta"`
+	}](i.Bao, path)
+	hasSiteSchedule := config.GracePeriod != defaultGracePeriod || config.EnableDelta
+	if config.Disable || (config.AutoRebuild && hasSiteSchedule) {
+		return nil
+	}
+	if !config.AutoRebuild && len(foreignRoutes(i.Bao, mount)) > 0 {
+		return nil
+	}
+	expiry, err := parseutil.ParseDurationSecond(config.Expiry)
+	i.Bao.WithErrorPrefix("read the expiry in " + path).Fail(err)
+	gracePeriod := expiry - min(interval, expiry/2) // OpenBao requires it to be shorter than the expiry
+	return []openbao.Change{openbao.Write(path, openbao.Fields{"auto_rebuild": true, "auto_rebuild_grace_period": gracePeriod.String()})}
 }
 
 // planRootCRL enables automatic rebuilding of the CRL of a root that omen has created. Otherwise

@@ -4,6 +4,7 @@ package setup
 
 import (
 	"crypto/x509"
+	"maps"
 	"testing"
 	"time"
 
@@ -21,10 +22,10 @@ func (f *fixture) addSiteRole(mount, name, issuerRef string) {
 
 func TestInitDescribesEffectsOnOtherClients(t *testing.T) {
 	initCases{
-		"mount of omen": {change: func(f *initFixture) { f.Set("pki_int/config/crl", nil) }, want: "auto_rebuild", unwanted: "crl/rotate"},
-		"mount of the site": {want: "bao read pki_int/crl/rotate", unwanted: "will be deleted", change: func(f *initFixture) {
+		"mount of omen": {change: func(f *initFixture) { f.Set("pki_int/config/auto-tidy", nil) }, want: "auto-tidy", unwanted: "will be deleted"},
+		"mount of the site": {want: "will be deleted", unwanted: "audit log", change: func(f *initFixture) {
 			f.mount("pki_int", "")
-			f.Set("pki_int/config/crl", nil)
+			f.Set("pki_int/config/auto-tidy", nil)
 		}},
 		"shared CA expires": {want: "no host can renew after that", unwanted: "omen ca replace", change: func(f *initFixture) {
 			f.mount("pki_int", "")
@@ -32,6 +33,42 @@ func TestInitDescribesEffectsOnOtherClients(t *testing.T) {
 			f.useSigner(f.root, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(day) })
 		}},
 	}.run(t)
+}
+
+func TestInitDoesNotDelayRevocationsOfSiteMount(t *testing.T) {
+	const shortens = "auto_rebuild=true auto_rebuild_grace_period=71h55m0s"
+	withCRL := func(changes openbao.Fields, more ...func(*initFixture)) func(*initFixture) {
+		return func(f *initFixture) {
+			config := openbao.Fields{"expiry": "72h", "auto_rebuild_grace_period": "12h"}
+			maps.Copy(config, changes)
+			f.Set("pki_int/config/crl", config)
+			for _, change := range more {
+				change(f)
+			}
+		}
+	}
+	withoutRoles := func(f *initFixture) { f.Set("pki_int/roles", nil) }
+	withACME := func(f *initFixture) { f.Set("pki_int/config/acme", openbao.Fields{"enabled": true}) }
+	initCases{
+		"role of the site":         {change: withCRL(nil), want: noSteps},
+		"ACME":                     {change: withCRL(nil, withoutRoles, withACME), want: noSteps},
+		"unreadable roles":         {change: withCRL(nil, func(f *initFixture) { f.Set("pki_int/roles", baostub.Denied()) }), want: "permission denied"},
+		"only for the fleet":       {change: withCRL(nil, withoutRoles), want: shortens},
+		"short expiry":             {change: withCRL(openbao.Fields{"expiry": "240"}, withoutRoles), want: "grace_period=2m0s"},
+		"CRL is disabled":          {change: withCRL(openbao.Fields{"disable": true}, withoutRoles), want: noSteps},
+		"earlier build":            {change: withCRL(openbao.Fields{"auto_rebuild": true}), want: shortens},
+		"earlier build, yearly":    {change: withCRL(openbao.Fields{"auto_rebuild": true, "expiry": "365d"}), want: "grace_period=8759h55m0s"},
+		"grace period of the site": {change: withCRL(openbao.Fields{"auto_rebuild": true, "auto_rebuild_grace_period": "24h"}), want: noSteps},
+		"delta CRLs":               {change: withCRL(openbao.Fields{"auto_rebuild": true, "enable_delta": true}), want: noSteps},
+		"mount of omen": {want: "pki_int/config/crl auto_rebuild=true\n", change: withCRL(nil, func(f *initFixture) {
+			mount := f.mounts["pki_int/"]
+			mount.Description = SignerMountDescription
+			f.mounts["pki_int/"] = mount
+		})},
+	}.run(t, func(f *initFixture) {
+		f.mount("pki_int", "")
+		f.addSiteRole("pki_int", "vpn", "default")
+	})
 }
 
 func TestInitWarnsOnlyAboutPossiblyOldAgents(t *testing.T) {
