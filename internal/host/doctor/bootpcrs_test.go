@@ -4,7 +4,6 @@ package doctor
 
 import (
 	"crypto/sha256"
-	"slices"
 	"strings"
 	"testing"
 
