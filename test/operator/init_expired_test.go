@@ -41,8 +41,9 @@ func TestExpiredDefaultIssuerIsDiagnosed(t *testing.T) {
 	}
 
 	f.Write("site/config/issuers", map[string]any{"default": expired})
-	repaired := runOmenLine(t, command+" --keylime")
-	repaired.expect(10, "OpenBao is not ready", "expired at", "publish the join document")
+	f.Write("site/config/auto-tidy", map[string]any{"enabled": false})
+	repaired := runOmenLine(t, command)
+	repaired.expect(10, "OpenBao is not ready", "expired at", "remove expired certificates")
 	repaired.expectAbsent("OpenBao is ready")
 	runOmenLine(t, command+" --output json").expect(10, `"problems"`, `"steps_done": 0`)
 
