@@ -17,7 +17,7 @@ import (
 func TestInitKeepsRevocationsOfSharedMountPrompt(t *testing.T) {
 	const mount, config = fleettest.PKIPath, fleettest.PKIPath + "/config/crl"
 	f := server.NewFleet(t)
-	f.Write(config, map[string]any{"auto_rebuild": false})
+	f.Write(config, map[string]any{"auto_rebuild": false, "auto_rebuild_grace_period": "12h"}) // OpenBao's defaults
 	f.Write(mount+"/roles/vpn", map[string]any{"allow_any_name": true, "key_type": "ec", "ttl": "1h"})
 	command := "init -y --pki " + mount + " --address " + os.Getenv("BAO_ADDR")
 	runOmenLine(t, command).expect(0)

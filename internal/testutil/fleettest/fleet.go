@@ -93,7 +93,7 @@ func (f *Fleet) MountPKI(path string) {
 	f.Write("sys/mounts/"+path, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	f.Write(path+"/root/generate/internal", map[string]any{"common_name": path + " root", "key_type": "ec", "ttl": "87600h"})
 	f.Patch(path+"/issuer/default", map[string]any{"leaf_not_after_behavior": "truncate"})
-	f.Write(path+"/config/crl", map[string]any{"auto_rebuild": true})
+	f.Write(path+"/config/crl", map[string]any{"auto_rebuild": true, "auto_rebuild_grace_period": "71h55m"})
 	f.Write(path+"/config/auto-tidy", map[string]any{"enabled": true, "tidy_cert_store": true, "tidy_revoked_certs": true})
 	f.Write("sys/mounts/"+path+"/tune", map[string]any{
 		"audit_non_hmac_request_keys":  []string{"csr", "serial_number"},
