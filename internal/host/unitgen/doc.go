@@ -3,8 +3,9 @@
 // Package unitgen implements omen-agent-generator, a systemd generator that derives drop-ins from
 // agent.toml (see systemd.generator(7)). The drop-ins order omen-agent.service and
 // omen-agent-unseal.service before the services that read certificates, and grant them the
-// additional privileges that this host's configuration needs. Another drop-in makes Keylime's push
-// agent wait for its registrar.
+// additional privileges that this host's configuration needs. If a sealed key or a secret has no
+// unit, all ordinary services wait for the unseal unit. Another drop-in makes Keylime's push agent
+// wait for its registrar.
 //
 // Start with [Main] and generate in generate.go. plan.go decides what the units need, and dropin.go
 // renders the drop-ins.

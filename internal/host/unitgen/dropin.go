@@ -27,9 +27,9 @@ func (p plan) dropIns() []dropIn {
 	grantedLine := textIf(len(p.privileges) > 0, "Environment="+grantedPrivilegesEnv+"="+strings.Join(p.privileges, ",")+"\n")
 	return slices.DeleteFunc([]dropIn{
 		{unitfile.Agent + ".d/50-order.conf", p.orderDropIn(p.earlyUnits...)},
-		{unitfile.Unseal + ".d/50-order.conf", p.orderDropIn()},
+		{unitfile.Unseal + ".d/50-order.conf", p.orderDropIn() + textIf(p.holdsBoot, "Before="+basicTarget+"\n")},
 		{unitfile.Agent + ".d/50-sandbox.conf", serviceHeader + deviceLines + ifNeeded(privilegeProcesses, processAccessSettings) + ifNeeded(privilegeSignals, signalSettings) + grantedLine},
-		{unitfile.Unseal + ".d/50-sandbox.conf", serviceHeader + deviceLines + textIf(p.usesSocket, "RestrictAddressFamilies=AF_UNIX\n")},
+		{unitfile.Unseal + ".d/50-sandbox.conf", serviceHeader + deviceLines + textIf(p.usesSocket, tpmSocketSettings)},
 		{unitfile.Agent + ".d/60-start.conf", serviceHeader + ifNeeded(privilegeStart, noSandboxSettings)},
 	}, func(d dropIn) bool { return d.text == serviceHeader })
 }
@@ -58,6 +58,12 @@ const (
 	processAccessSettings = "# Lets the agent identify a process that does not belong to a unit.\nProtectProc=default\nCapabilityBoundingSet=CAP_SYS_PTRACE\n"
 	signalSettings        = "# Lets the agent send a signal to that process.\nCapabilityBoundingSet=CAP_KILL\n"
 )
+
+// tpmSocketSettings lets the unseal unit reach a software TPM, but not the D-Bus daemon.
+const tpmSocketSettings = `RestrictAddressFamilies=AF_UNIX
+# The D-Bus daemon may start after this unit, so a call to it would hang.
+Environment=DBUS_SYSTEM_BUS_ADDRESS=unix:path=/dev/null
+`
 
 // noSandboxSettings disables the agent's sandbox. A service that the agent starts directly would
 // inherit the sandbox, and the generator cannot know what that service needs. The agent also relies

@@ -32,11 +32,21 @@ func FindEarlyUnits(c *config.Config, root string) []EarlyUnit {
 	return p.earlyUnits
 }
 
+// basicTarget precedes every service with default dependencies, including the managers of user
+// services. Units that must run earlier, such as those of cloud-init, do not wait for it.
+const basicTarget = "basic.target"
+
 // resolveOrdering fills in p.companions and p.earlyUnits from the unit files below root. Most early
 // units can still wait for the unseal unit, which needs no network. An early unit that also starts
 // before the unseal unit is removed from p.consumers.
+//
+// It clears p.holdsBoot if the site has ordered the unseal unit after an ordinary service, such as
+// a software TPM.
 func (p *plan) resolveOrdering(root string) {
 	graph := readOrderGraph(root)
+	if graph.shortestPath(basicTarget, unitfile.Unseal) != nil {
+		p.holdsBoot = false
+	}
 	p.companions = findCompanions(graph, p.consumers)
 	p.consumers = slices.DeleteFunc(p.consumers, func(unit string) bool {
 		chain := graph.shortestPath(unit, unitfile.Agent)

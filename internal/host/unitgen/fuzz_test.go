@@ -13,7 +13,8 @@ import (
 // allowedLinePattern matches every line that the drop-ins in FuzzDropIns may contain.
 var allowedLinePattern = regexp.MustCompile(`^(#.*|\[(Unit|Service)\]|SourcePath=/etc/omen-agent/agent\.toml|(Wants|After)=[A-Za-z0-9:_.\\-]+\.device|` +
 	`Before=[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\-]+)?\.service|DeviceAllow=/dev/[A-Za-z0-9_./-]+ rw|BindPaths=-/dev/[A-Za-z0-9_./-]+|` +
-	`Environment=OMEN_AGENT_GIVEN=/dev/[A-Za-z0-9_./-]+|RestrictAddressFamilies=AF_UNIX)?$`)
+	`Environment=OMEN_AGENT_GIVEN=/dev/[A-Za-z0-9_./-]+|RestrictAddressFamilies=AF_UNIX|` +
+	`Before=basic\.target|Environment=DBUS_SYSTEM_BUS_ADDRESS=unix:path=/dev/null)?$`)
 
 // FuzzDropIns checks that no unit name or device path in agent.toml can inject an unexpected line
 // into a drop-in.

@@ -48,7 +48,7 @@ func generate(args []string, path, root string, exists func(path string) bool) e
 	}
 	p, planErr := makePlan(c, exists)
 	errs := []error{planErr}
-	if len(p.consumers) > 0 {
+	if len(p.consumers) > 0 || p.holdsBoot {
 		p.resolveOrdering(root)
 	}
 	for _, e := range p.earlyUnits {

@@ -156,7 +156,7 @@ func TestDropInsMatchGoldenFiles(t *testing.T) {
 // A unit that reads a secret must wait for both the agent and the unseal unit, even if the agent
 // never reloads it.
 func TestSecretConsumerStartsAfterAgentUnits(t *testing.T) {
-	outDir, err := runGenerator(t, "[[secret]]\nname = \"a\"\n[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
+	outDir, err := runGenerator(t, "[[secret]]\nname = \"b\"\n[secret.service]\nunit = \"k3s\"\naction = \"none\"\n", []string{"/dev/tpmrm0"})
 	must.OK(t, err)
 	if got := readDropIns(t, outDir); strings.Count(got, "\nBefore=k3s.service\n") != 2 || strings.Count(got, "\nBefore=") != 2 {
 		t.Error(got)

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/issuer"
 )
 
 // A plan holds the ordering and privileges that agent.toml requires for the agent unit and the
@@ -18,6 +19,7 @@ type plan struct {
 	consumers     []string    // units that read the certificates and secrets
 	earlyUnits    []EarlyUnit // consumers that cannot wait for the agent
 	companions    []companion // other units that can read the same keys
+	holdsBoot     bool        // whether all ordinary services wait for the unseal unit
 	device        string      // TPM device node; "" if the TPM is a socket
 	deviceMissing bool        // whether the device node does not exist yet
 	usesSocket    bool        // whether the TPM is a Unix socket
@@ -43,12 +45,27 @@ func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 			errs = append(errs, p.addConsumer(unit))
 		}
 	}
+	// The unseal unit has no network, so waiting for it is useless with a TPM that is reached over TCP.
+	p.holdsBoot = hasUnnamedReader(c) && (p.device != "" || p.usesSocket)
 	if p.device != "" && p.device != defaultDevice {
 		p.privileges = append(p.privileges, p.device)
 	}
 	slices.Sort(p.privileges)
 	p.privileges = slices.Compact(p.privileges)
 	return p, errors.Join(errs...)
+}
+
+// hasUnnamedReader reports whether a secret, or a key that may be sealed, has no unit. Any service may
+// then be its reader.
+func hasUnnamedReader(c *config.Config) bool {
+	for _, cert := range c.Certificates {
+		mode := issuer.Mode(cert.Key)
+		mayBeSealed := mode != issuer.ModeFile && mode != issuer.ModeResident
+		if cert.Profile == config.General && cert.Service.Unit == "" && mayBeSealed {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.Secrets, func(s config.Secret) bool { return s.Service.Unit == "" })
 }
 
 // addConsumer validates a unit name, and adds it to the units that wait for the agent's units.
