@@ -75,7 +75,7 @@ func (c *Certificate) useFirstReleaseSettings() {
 		c.Service.Reload = []string{"/bin/sh", "-c", script, base + ".crt", base + ".key"}
 	case c.programName == "mariadb" && fromProfile.reload:
 		c.Service.Reload = []string{"/usr/bin/mariadb-admin", "flush-ssl"}
-	case c.programName == "slapd" && fromProfile.key:
+	case (c.programName == "slapd" || c.programName == "openbao") && fromProfile.key:
 		c.Key = "sealed"
 	}
 }
