@@ -47,7 +47,12 @@ func (f *operatedFleet) outliveOldCertificates() {
 func (f *operatedFleet) checkBackupPage(t *testing.T) {
 	waitUntilActive := func(*pageRun) { f.bao.waitForMessage("bao status", " active") }
 	f.runHowTo(t, "docs/outages.md#back-up-and-restore-openbao", map[string]func(*pageRun){
+		"secretStored": func(*pageRun) {
+			f.bao.mustRun("bao secrets enable -path=kv kv-v2")
+			f.bao.waitForSuccess("bao kv put kv/shared/app password=newer")
+		},
 		"changesAfterSnapshot": func(*pageRun) {
+			f.bao.mustRun("grep -q newer newer/kv/shared/app.json")
 			f.web3.mustRun("omen-agent renew")
 			f.bao.mustRun("omen quarantine --yes web4")
 		},

@@ -85,11 +85,15 @@ func (m *Manager) syncAll(ctx context.Context, login Login) SyncResult {
 func (s *syncer) syncSecret(ctx, readCtx context.Context, secret *config.Secret) error {
 	name := secret.Name
 	values, kvPath, err := s.reader.read(readCtx, name)
+	if err == nil {
+		err = s.reader.checkNotOlder(name, kvPath, values)
+	}
 	record := Record{Path: kvPath, Read: s.Now()}
 	baoErr, requestFailed := errors.AsType[*bao.Error](err)
 	switch {
 	case err == nil:
 		record.Mount = s.reader.mountOf(name)
+		record.Created = creationTime(values, record.Read)
 		err = s.writer.store(ctx, secret, values)
 	case isAbsentOrDenied(err):
 		record.Missing = err.Error()
@@ -101,11 +105,12 @@ func (s *syncer) syncSecret(ctx, readCtx context.Context, secret *config.Secret)
 	case requestFailed:
 		record.inconclusive = true
 		record.Transient = !baoErr.Permanent()
-	case errors.Is(err, errMountReplaced), errors.Is(err, bao.ErrNotKV2):
+	case errors.Is(err, errMountReplaced), errors.Is(err, errOlderValue), errors.Is(err, bao.ErrNotKV2):
 		record.inconclusive = true
 		err = step.Wrap(step.Check, "", err)
 	default:
 		record.Mount = s.reader.mountOf(name)
+		record.Created = s.reader.lastCreated(name, kvPath)
 		err = step.Wrap(step.Check, "", err)
 	}
 	if err != nil && record.Missing == "" {
