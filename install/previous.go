@@ -57,6 +57,9 @@ func prepareStoredGeneration(ctx context.Context, hs *hostState, number int, mem
 	if snap, err = hs.loadGeneration(number); err != nil {
 		return snap, err
 	}
+	if snap.isThrowaway(hs.config.Set) {
+		return snap, fmt.Errorf("generation %d: %w", number, errThrowaway)
+	}
 	_, unsealErr := hs.store.Unseal(ctx, number, snap.files, hs.config.Open)
 	if unsealErr != nil {
 		hs.config.Log.Warn("cannot unseal keys", "generation", number, "error", unsealErr)

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/throwaway"
 )
 
 // snapshot is an in-memory copy of one generation.
@@ -145,7 +146,8 @@ func (s snapshot) describeCertificate(name string, leaf *x509.Certificate) Certi
 	}
 	c.KeyPlace, c.Sealed = fileset.KeyLocation(s.files, name)
 	key, _ := fileset.Find(s.files, name+".key")
-	c.NotGiven = c.KeyPlace == KeySealed && len(key.Content) == 0
+	isStillSealed := c.KeyPlace == KeySealed && len(key.Content) == 0
+	c.NotGiven = isStillSealed || throwaway.HasSerial(c.Serial) // a throwaway stands in for a key that is still sealed
 	return c
 }
 

@@ -15,7 +15,10 @@ func printKeyStatus(writer columnWriter, k agent.KeyStatus) {
 		return
 	}
 	lines := []string{describeKeyMode(k.Mode) + formatKeyPolicy(k.Policy)}
-	if k.NotUnsealed {
+	switch {
+	case k.NotUnsealed && k.Mode == issuer.ModeFile:
+		lines = append(lines, "a throwaway, until OpenBao replaces the lost key")
+	case k.NotUnsealed:
 		lines = append(lines, `not unsealed since the last boot: run "omen-agent unseal"`)
 	}
 	if k.Problem != "" {

@@ -148,7 +148,10 @@ func (s *State) raiseCertificateAlarms(c Certificate) {
 		}
 		s.raise(AlarmExpiry, level, c.Name, reason)
 	}
-	if c.Key.NotUnsealed {
+	switch {
+	case c.IsThrowaway():
+		s.raise(AlarmKey, alarm.Critical, c.Name, "its key was lost, so its service has a throwaway certificate, which clients reject")
+	case c.Key.NotUnsealed:
 		s.raise(AlarmKey, alarm.Warning, c.Name, "its key has not been unsealed since boot")
 	}
 }

@@ -106,7 +106,10 @@ func (a *Agent) recordCheckIn(ctx context.Context, loginErr error) {
 		failure = checkInFailure{Since: cmp.Or(previous.Since, a.now()), Message: loginErr.Error(), Hint: a.Hint(loginErr)}
 	}
 	if ctx.Err() == nil && failure.Message != previous.Message {
-		a.saveCheckInNews(func(saved *stateFile) { saved.CheckInFailure = failure })
+		a.saveCheckInNews(func(saved *stateFile) {
+			saved.CheckInFailure = failure
+			saved.noteLogin(loginErr == nil, loginErr)
+		})
 	}
 }
 

@@ -53,6 +53,7 @@ func (r *renewal) recordResult(ctx context.Context, outcome *Outcome, err error)
 		if outcome != nil { // also true for a partial failure in which some orders were dropped
 			saved.addOutcome(outcome)
 		}
+		saved.noteLogin(r.session != nil, err)
 		if r.session != nil {
 			saved.CheckInFailure = checkInFailure{}
 		}

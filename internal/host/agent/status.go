@@ -50,6 +50,9 @@ type Record struct {
 
 	// Restriction is the cause for which the last login got a restricted token, or "".
 	Restriction string `json:"restriction,omitempty"`
+	// WasRefused is true if OpenBao refused the last renewal or check-in that reached it. Unlike Failure,
+	// it outlasts an outage.
+	WasRefused bool `json:"was_refused,omitempty"`
 
 	Authorities    map[string][]trust.Authority `json:"authorities,omitempty"`     // chains from issuer to root, keyed by certificate name
 	EntityPolicies []string                     `json:"entity_policies,omitempty"` // token policies that come from the host's identity entity
@@ -93,10 +96,11 @@ func (s *Status) Due() time.Time {
 }
 
 // Usable reports whether services can start. That requires every certificate to be installed and
-// valid, and every key to be available.
+// valid, and every key to be available or replaced by a throwaway.
 func (s *Status) Usable(now time.Time) bool {
 	return !slices.ContainsFunc(s.Certificates, func(c Certificate) bool {
-		return c.Serial == "" || c.Key.NotUnsealed || now.Before(c.NotBefore) || now.After(c.NotAfter)
+		lacksKey := c.Key.NotUnsealed && !c.IsThrowaway()
+		return c.Serial == "" || lacksKey || now.Before(c.NotBefore) || now.After(c.NotAfter)
 	})
 }
 

@@ -44,8 +44,8 @@ func (a *Agent) Unseal(ctx context.Context) (names []string, err error) {
 func (a *Agent) startFailedServices(ctx context.Context, certificates []string) {
 	var names []string
 	for _, c := range a.config.Certificates {
-		if c.UnitName() != "" && slices.Contains(certificates, c.Name) {
-			names = appendUnique(names, c.UnitName())
+		if unit := UnitOf(&c); unit != "" && slices.Contains(certificates, c.Name) {
+			names = appendUnique(names, unit)
 		}
 	}
 	if len(names) == 0 {

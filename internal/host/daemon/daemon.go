@@ -26,6 +26,9 @@ type Host interface {
 	Status() (*agent.Status, error)
 	// Renew renews the certificates listed in reasons, or all certificates if reasons is empty.
 	Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error)
+	// StartWithThrowaways lets the services on the way to OpenBao start without their lost keys, if
+	// renewErr shows that OpenBao cannot be reached.
+	StartWithThrowaways(ctx context.Context, renewErr error)
 	// Superseded reports whether the loaded configuration is outdated, for example because a manual
 	// renewal has used a newer one.
 	Superseded() bool
@@ -310,8 +313,12 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 		d.boot.release("certificates are renewed")
 		return
 	}
+	d.host.StartWithThrowaways(ctx, err)
 	status, statusErr := d.host.Status()
 	remaining := status.RemainingValidity(d.Clock.Now())
+	if status.HasThrowaway() { // clients reject it, like an expired certificate
+		remaining = 0
+	}
 	failedAt := d.Clock.Elapsed()
 	d.retry.delayCap = nil
 	if !status.EarliestExpiry().IsZero() {
@@ -319,7 +326,7 @@ func (d *Daemon) attemptRenewal(ctx context.Context) {
 		limit := remaining + maxExpiredInterval - (failedAt - start)
 		d.retry.delayCap = func() time.Duration { return limit - randomDuration(minAttemptInterval) }
 	}
-	if isBootRefusal(err) && !status.Usable(d.Clock.Now()) {
+	if isBootRefusal(err) && (status.HasThrowaway() || !status.Usable(d.Clock.Now())) {
 		// Services are down until an operator accepts the boot, so notice that soon.
 		d.retry.delayCap = func() time.Duration { return minAttemptInterval }
 	}

@@ -5,6 +5,7 @@ package daemon
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"errors"
 	"log/slog"
 	"strings"
@@ -39,6 +40,9 @@ type fakeHost struct {
 
 	keepSecretsUntil time.Duration   // as measured by Elapsed
 	passes           []time.Duration // times of the reconcile passes
+
+	lacksKey     bool // whether the sealed key is lost
+	hasThrowaway bool
 
 	superseded  bool
 	statusErr   error // error that Status returns
@@ -119,10 +123,17 @@ func (h *fakeHost) Status() (*agent.Status, error) {
 	s := &agent.Status{Record: agent.Record{RenewBy: h.renewBy}, Certificates: []agent.Certificate{{}}, CooldownUntil: h.cooldownUntil}
 	if !h.issuedAt.IsZero() {
 		c := install.Certificate{Name: "verifier", Serial: "01", NotBefore: h.issuedAt, NotAfter: h.issuedAt.Add(h.lifetime)}
-		s.Certificates[0] = agent.Certificate{Certificate: c}
+		if h.hasThrowaway {
+			c.Serial = hex.EncodeToString([]byte("throwaway"))
+		}
+		s.Certificates[0] = agent.Certificate{Certificate: c, Key: agent.KeyStatus{NotUnsealed: h.lacksKey}}
 		s.NextRenewal = h.issuedAt.Add(h.lifetime / 3 * 2)
 	}
 	return s, h.statusErr
+}
+
+func (h *fakeHost) StartWithThrowaways(context.Context, error) {
+	h.withLock(func() { h.hasThrowaway = h.lacksKey })
 }
 
 func (h *fakeHost) Renew(ctx context.Context, reasons []agent.Reason) (*agent.Outcome, error) {
