@@ -52,6 +52,7 @@ type fakeBao struct {
 	// secretResponses holds the response for the secret "wifi", either a value or an HTTP status. It is
 	// keyed by "hosts" or "shared".
 	secretResponses map[string]string
+	secretVersions  map[string]fakeVersion
 	kvMountUUID     string // UUID of the kv/ mount; if "", reads of the UUID are denied
 }
 

@@ -4,7 +4,6 @@ package agent
 
 import (
 	"errors"
-	"hash/crc32"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -31,7 +30,7 @@ func (b *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
 	case err != nil:
 		writeJSON(w, map[string]any{"data": map[string]any{
 			"data":     map[string]string{"psk": b.secretResponses[dir]},
-			"metadata": map[string]any{"created_time": createdTime(b.kvMountUUID, b.secretResponses[dir])},
+			"metadata": map[string]any{"created_time": b.createdTime(dir)},
 		}})
 	case status == http.StatusNotFound:
 		w.WriteHeader(status)
@@ -43,10 +42,19 @@ func (b *fakeBao) handleReadValue(w http.ResponseWriter, dir string) {
 	}
 }
 
-// createdTime returns a fake creation time. As in OpenBao, the time differs for each combination of
-// mount and value.
-func createdTime(mount, value string) time.Time {
-	return time.Unix(1, int64(crc32.ChecksumIEEE([]byte(mount+"/"+value))))
+// A fakeVersion is the value that a fakeBao has last returned for a path.
+type fakeVersion struct {
+	mount, value string
+	created      time.Time
+}
+
+// createdTime returns the creation time of the value in dir. As in OpenBao, each new value and each
+// value in a new mount gets a later time.
+func (b *fakeBao) createdTime(dir string) time.Time {
+	if last := b.secretVersions[dir]; last.mount != b.kvMountUUID || last.value != b.secretResponses[dir] {
+		setMapEntry(&b.secretVersions, dir, fakeVersion{b.kvMountUUID, b.secretResponses[dir], time.Now()})
+	}
+	return b.secretVersions[dir].created
 }
 
 func (b *fakeBao) handleReadMount(w http.ResponseWriter) {
