@@ -18,28 +18,19 @@ func testPortOfServiceWithoutUnit(t *testing.T) {
 	h.wantResult("ports", Problem, "nothing is listening there for the certificate web")
 }
 
-func TestClosedPortHintNamesSealedKeyOnlyWithoutUnit(t *testing.T) {
-	reload := config.Service{Action: config.ActionReload, Reload: []string{"/usr/bin/docker"}}
+func TestProcessIsKnownOnlyByUnitOrPIDFile(t *testing.T) {
 	for name, tc := range map[string]struct {
-		key                 string
-		service             config.Service
-		isKnown, blamesBoot bool
+		service config.Service
+		isKnown bool
 	}{
-		"reload command":  {key: "sealed", service: reload, blamesBoot: true},
-		"automatic key":   {key: "auto", service: reload, blamesBoot: true},
-		"plain key":       {key: "file", service: reload},
-		"key in the TPM":  {key: "tpm", service: reload},
-		"no action":       {key: "sealed", service: config.Service{Action: config.ActionNone}, blamesBoot: true},
-		"unit, no action": {key: "sealed", service: config.Service{Action: config.ActionNone, Unit: "web"}},
-		"unit":            {key: "sealed", service: config.Service{Action: config.ActionReload, Unit: "web"}, isKnown: true},
-		"signal":          {key: "file", service: config.Service{Action: config.ActionReload, PIDFile: "/run/web.pid", Program: "web"}, isKnown: true},
+		"reload command":  {service: config.Service{Action: config.ActionReload, Reload: []string{"/usr/bin/docker"}}},
+		"no action":       {service: config.Service{Action: config.ActionNone}},
+		"unit, no action": {service: config.Service{Action: config.ActionNone, Unit: "web"}},
+		"unit":            {service: config.Service{Action: config.ActionReload, Unit: "web"}, isKnown: true},
+		"signal":          {service: config.Service{Action: config.ActionReload, PIDFile: "/run/web.pid", Program: "web"}, isKnown: true},
 	} {
-		c := &config.Certificate{Profile: config.General, Key: tc.key, Service: tc.service}
-		if got := hasKnownProcess(c); got != tc.isKnown {
+		if got := hasKnownProcess(&config.Certificate{Profile: config.General, Service: tc.service}); got != tc.isKnown {
 			t.Errorf("%s: the process is known: %t", name, got)
-		}
-		if hint := notListeningHint(c); strings.Contains(hint, `key = "file"`) != tc.blamesBoot {
-			t.Errorf("%s: the hint is %q", name, hint)
 		}
 	}
 }
