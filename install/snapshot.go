@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/safefs"
-	"funlab.casa/omen/internal/util/throwaway"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // snapshot is an in-memory copy of one generation.
@@ -147,7 +147,7 @@ func (s snapshot) describeCertificate(name string, leaf *x509.Certificate) Certi
 	c.KeyPlace, c.Sealed = fileset.KeyLocation(s.files, name)
 	key, _ := fileset.Find(s.files, name+".key")
 	isStillSealed := c.KeyPlace == KeySealed && len(key.Content) == 0
-	c.NotGiven = isStillSealed || throwaway.HasSerial(c.Serial) // a throwaway stands in for a key that is still sealed
+	c.NotGiven = isStillSealed || x509util.IsThrowawaySerial(c.Serial) // a throwaway stands in for a key that is still sealed
 	return c
 }
 

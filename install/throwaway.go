@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/internal/util/throwaway"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // errThrowaway means that a generation holds a throwaway certificate instead of an issued one.
@@ -52,7 +52,7 @@ func useThrowawayKeyPair(hs *hostState) error {
 	if m.caCerts, err = fileset.Certificates(hs.current.files, keylime.BundleFile); err != nil {
 		return err
 	}
-	leaf, key, err := throwaway.New(chain[0])
+	leaf, key, err := x509util.NewThrowaway(chain[0])
 	if err != nil {
 		return err
 	}
@@ -110,5 +110,5 @@ func loadReplacedGeneration(hs *hostState) (snapshot, error) {
 // isThrowaway reports whether s is a generation of the given set from [Installer.InstallThrowaway].
 func (s snapshot) isThrowaway(set Set) bool {
 	leaf := s.leaf(set.Name)
-	return leaf != nil && throwaway.HasSerial(probe.Serial(leaf))
+	return leaf != nil && x509util.IsThrowawaySerial(probe.Serial(leaf))
 }

@@ -9,7 +9,7 @@ import (
 
 	"funlab.casa/omen/install/generation"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/util/throwaway"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // installSealedWeb installs a certificate whose key cannot be unsealed again, and returns its item
@@ -23,7 +23,7 @@ func (h *testHost) installSealedWeb() []Item {
 }
 
 func (h *testHost) hasThrowaway() bool {
-	return throwaway.HasSerial(must.Get(h.installer.State(nil))(h.t).Certificates[0].Serial)
+	return x509util.IsThrowawaySerial(must.Get(h.installer.State(nil))(h.t).Certificates[0].Serial)
 }
 
 func TestThrowawayDoesNotReplaceAvailableKey(t *testing.T) {

@@ -4,14 +4,12 @@ package agent
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"slices"
 
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/secrets"
-	"funlab.casa/omen/internal/util/throwaway"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // gatewayProfiles lists the resolvers and load balancers. The way to OpenBao may lead through them, so
@@ -24,7 +22,7 @@ var gatewayProfiles = []string{"bind", "haproxy", "nginx", "unbound"}
 func (a *Agent) StartWithThrowaways(ctx context.Context, renewErr error) {
 	s := a.State()
 	mayBeRefused := s.WasRefused || s.Restriction != "" || s.saved.readErr != nil
-	if !isUnreachable(renewErr) || mayBeRefused || !slices.ContainsFunc(s.Certificates, s.mayUseThrowaway) {
+	if !bao.IsUnreachable(renewErr) || mayBeRefused || !slices.ContainsFunc(s.Certificates, s.mayUseThrowaway) {
 		return
 	}
 	if lost, _ := a.restoreKeys(ctx); !lost || ctx.Err() != nil {
@@ -75,18 +73,8 @@ func (a *Agent) installThrowaway(ctx context.Context, c Certificate) error {
 	return set.installer.InstallThrowaway(ctx, set.items)
 }
 
-// isUnreachable reports whether a request did not get through to OpenBao, directly or by a proxy.
-func isUnreachable(err error) bool {
-	baoErr, ok := errors.AsType[*bao.Error](err)
-	if !ok || baoErr.Kind == bao.KindSealed {
-		return false
-	}
-	proxyErrors := []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
-	return baoErr.Kind == bao.KindUnreachable || (baoErr.Retryable() && slices.Contains(proxyErrors, baoErr.Status))
-}
-
 // IsThrowaway reports whether the installed certificate is from [Agent.StartWithThrowaways].
-func (c Certificate) IsThrowaway() bool { return throwaway.HasSerial(c.Serial) }
+func (c Certificate) IsThrowaway() bool { return x509util.IsThrowawaySerial(c.Serial) }
 
 // HasThrowaway reports whether any installed certificate is a throwaway.
 func (s *Status) HasThrowaway() bool {

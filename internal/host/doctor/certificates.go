@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/util/termsafe"
-	"funlab.casa/omen/internal/util/throwaway"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 func certificateChecks() []Check {
@@ -212,7 +212,7 @@ func checkKeysUnsealed(_ context.Context, env *checkEnv) []Result {
 	return env.checkEachCertificateSet("no key is sealed", func(s agent.SetState) []Result {
 		return collectResults(s.Inspected, func(c install.Inspected) []Result {
 			switch {
-			case throwaway.HasSerial(c.Serial):
+			case x509util.IsThrowawaySerial(c.Serial):
 				return problemResult(c.Name, `run "omen-agent renew"`, "the key was lost, so its service has a throwaway certificate")
 			case c.KeyPlace != install.KeySealed:
 				return nil

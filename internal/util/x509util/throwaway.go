@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package throwaway creates and recognizes the self-signed certificates with which a service starts
-// while its real key is lost. No client trusts them. Start with [New].
-package throwaway
+package x509util
 
 import (
 	"crypto/ecdsa"
@@ -16,18 +14,19 @@ import (
 	"strings"
 )
 
-// serialPrefix begins the serial number of every throwaway. The mark is in the serial number, because
-// that is all that a status or a failed probe keeps of a certificate.
-const serialPrefix = "throwaway"
+// throwawayPrefix begins the serial number of every throwaway. The mark is in the serial number,
+// because that is all that a status or a failed probe keeps of a certificate.
+const throwawayPrefix = "throwaway"
 
-// New returns a throwaway for the names and the validity period of replaced, and its PEM-encoded key.
-func New(replaced *x509.Certificate) (cert *x509.Certificate, keyPEM []byte, err error) {
+// NewThrowaway returns a self-signed certificate for the names and the validity period of replaced, and
+// its PEM-encoded key. A service can start with it while its real key is lost, but no client trusts it.
+func NewThrowaway(replaced *x509.Certificate) (cert *x509.Certificate, keyPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
 	template := &x509.Certificate{
-		SerialNumber: new(big.Int).SetBytes([]byte(serialPrefix + rand.Text()[:10])), // RFC 5280 allows 20 bytes
+		SerialNumber: new(big.Int).SetBytes([]byte(throwawayPrefix + rand.Text()[:10])), // RFC 5280 allows 20 bytes
 		Subject:      pkix.Name{CommonName: replaced.Subject.CommonName, Organization: []string{"omen-agent throwaway"}},
 		DNSNames:     replaced.DNSNames,
 		IPAddresses:  replaced.IPAddresses,
@@ -48,7 +47,7 @@ func New(replaced *x509.Certificate) (cert *x509.Certificate, keyPEM []byte, err
 	return cert, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), err
 }
 
-// HasSerial reports whether a serial number, in colon-separated hexadecimal, is that of a throwaway.
-func HasSerial(serial string) bool {
-	return strings.HasPrefix(strings.ReplaceAll(serial, ":", ""), hex.EncodeToString([]byte(serialPrefix)))
+// IsThrowawaySerial reports whether a serial number, in colon-separated hexadecimal, is that of a throwaway.
+func IsThrowawaySerial(serial string) bool {
+	return strings.HasPrefix(strings.ReplaceAll(serial, ":", ""), hex.EncodeToString([]byte(throwawayPrefix)))
 }
