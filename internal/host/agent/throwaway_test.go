@@ -5,6 +5,7 @@ package agent
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -24,6 +26,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"
 )
 
@@ -181,6 +184,17 @@ func TestThrowawayIsCriticalUntilRenewalAndNeverReturns(t *testing.T) {
 	}
 	if _, err := g.Rollback(t.Context(), "gw"); !errors.Is(err, install.ErrNoUsablePrevious) || g.State().HasThrowaway() {
 		t.Errorf("rollback: %v", err)
+	}
+}
+
+func TestThrowawayInUseKeepsHostCritical(t *testing.T) {
+	cert, _, err := x509util.NewThrowaway(new(x509.Certificate))
+	must.OK(t, err)
+	s := &State{Status: new(Status)}
+	wrongLeaf := &probe.WrongLeafError{Served: probe.Serial(cert), Installed: "02"}
+	s.assessService(new(Certificate), serviceFacts{probe: &install.Finding{Err: wrongLeaf}, settling: true})
+	if s.Level != alarm.Critical {
+		t.Errorf("got the level %s", s.Level)
 	}
 }
 
