@@ -197,10 +197,6 @@ func adoptFiles(hs *hostState, c *change) error {
 	if err != nil {
 		return err
 	}
-	if _, exists := fileset.Find(files, "ca.crt"); exists {
-		hs.config.Log.Warn("replacing an existing ca.crt, so its readers will trust only Omen's CAs", "folder", set.Folder,
-			"hint", "if a service must trust the earlier CA, point it at a copy of that CA under another name")
-	}
 	return storeOriginal(hs, *record.DescribeDir(record.None, info, files), files)
 }
 

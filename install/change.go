@@ -94,6 +94,9 @@ func (c *change) planNewGeneration(ctx context.Context, hs *hostState) (old []sa
 	if c.next, err = composeGeneration(hs, withoutRemoved(old, c.removals)); err != nil {
 		return nil, err
 	}
+	if err := checkSiteCAFile(hs, c.next); err != nil {
+		return nil, err
+	}
 	if len(hs.dropIns) == 0 {
 		return old, nil
 	}

@@ -3,7 +3,6 @@
 package install
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/x509"
@@ -274,9 +273,7 @@ func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 // A CA file must not contain both versions. OpenSSL uses the first certificate with a matching
 // name, and would reject every peer once the cross-signing root has expired.
 func (m *member) isCrossSignedRoot(cert *x509.Certificate) bool {
-	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.caCerts), func(root *x509.Certificate) bool {
-		return bytes.Equal(root.RawSubject, cert.RawSubject) && bytes.Equal(root.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
-	})
+	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.caCerts), func(root *x509.Certificate) bool { return isSameCA(root, cert) })
 }
 
 // File name suffixes of the CA bundles that [Output] symlinks point to.

@@ -11,7 +11,6 @@ import (
 	"io"
 	"io/fs"
 	"log"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -47,19 +46,6 @@ func (h *testHost) webItem() Item {
 }
 
 const webCurrentDir = "var/lib/omen-agent/web/current"
-
-func TestFirstInstallationWarnsAboutExistingCAFile(t *testing.T) {
-	for name, wantWarning := range map[string]bool{"ca.crt": true, "web.crt": false} {
-		h := newTestHost(t)
-		var log strings.Builder
-		h.installer.Log = slog.New(slog.NewTextHandler(&log, nil))
-		h.write("etc/web/omen/"+name, "the site's file", 0o644)
-		must.OK(t, h.renew(h.webItem()))
-		if strings.Contains(log.String(), "will trust only Omen's CAs") != wantWarning {
-			t.Errorf("with an existing %s, the log is:\n%s", name, &log)
-		}
-	}
-}
 
 func TestDamagedRecordOfOriginalIsNamedAndRenewalRepairsIt(t *testing.T) {
 	h := newTestHost(t)

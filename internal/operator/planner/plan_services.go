@@ -41,7 +41,6 @@ func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
 	renewsKeylime := renewsAll || p.changesKeylimeSet(v, r, diff)
 	for i, cert := range p.host.Certificates() {
 		reported, _ := r.Find(cert.Name)
-		describeReplacedFiles(step, &resolved.Certificates[i], diff)
 		isChanged := diff.Changes(settings.Certificate, cert.Profile) || diff.Changes(settings.Profile, cert.Profile) || slices.Contains(v.renewals, cert.Name)
 		action := describeReload(&resolved.Certificates[i], p.host.Settings)
 		isUnknownProfile := !cert.Keylime && !program.IsBuiltIn(cert.Profile) && !p.host.HasProfile(cert.Profile)
@@ -76,20 +75,6 @@ func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
 		step.announce(aboutServices, "renew the host's other Keylime certificates too, and restart their services")
 	}
 	describeSecretServices(step, resolved.Secrets, diff)
-}
-
-// describeReplacedFiles warns about the first installation into a directory that the file chooses. omen-agent
-// writes ca.crt although no setting names it, and a service may verify its clients with a file of that name.
-// The copy that omen-agent keeps saves the file, but not the service's choice of clients.
-func describeReplacedFiles(step *Step, c *config.Certificate, diff settings.Diff) {
-	isNewDirectory := slices.ContainsFunc(diff.Set.Keys(), func(k settings.Key) bool {
-		return k.Name == c.ProfileName() && k.Sub == "files" && (k.Field == "directory" || k.Field == "folder")
-	})
-	isOnlyForOmen := slices.Contains(strings.Split(c.Files.Folder, "/"), "omen")
-	if isNewDirectory && !isOnlyForOmen {
-		step.announce(aboutSettings, "%s: replace any ca.crt in %s with Omen's CAs. If a service trusts another CA through that file, choose another directory",
-			c.ProfileName(), c.Files.Folder)
-	}
 }
 
 // unlistedCertificates returns the certificates that the host reports, and that the file neither lists
