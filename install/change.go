@@ -375,8 +375,8 @@ func (c *change) restartAll(ctx context.Context, hs *hostState) error {
 // commit marks the new generation as verified by removing the journal, and then deletes the backups
 // of the old files.
 //
-// Before that, it saves the list of unverified certificates. A certificate from the earlier list
-// stays on it if this change did not need to restart its service.
+// Before that, it saves any failed reload, and the list of unverified certificates. A certificate from
+// the earlier list stays on it if this change did not need to restart its service.
 func (c *change) commit(hs *hostState) error {
 	earlier, err := readUnverified(hs)
 	// An unreadable list is not fatal, because it is rewritten below. Returning the error would
@@ -390,6 +390,13 @@ func (c *change) commit(hs *hostState) error {
 		})
 	})
 	if err := writeUnverified(hs, slices.Concat(c.unverified, earlier)); err != nil {
+		return err
+	}
+	var reloadErr error
+	for _, svc := range c.restarted {
+		reloadErr = errors.Join(reloadErr, svc.reloadErr)
+	}
+	if err := writeReloadFailure(hs, reloadErr); err != nil {
 		return err
 	}
 	if err := c.removeJournal(hs); err != nil {

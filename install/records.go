@@ -196,8 +196,13 @@ func writeUnverified(hs *hostState, unverified []UnverifiedCertificate) error {
 	if len(unverified) > 0 {
 		return record.Write(hs.store.Dir, unverifiedFile, &unverifiedRecord{Version: 1, Doubts: unverified})
 	}
-	if info, err := hs.store.Dir.Stat(unverifiedFile); err != nil || info.Kind == safefs.Absent {
+	return removeRecord(hs, unverifiedFile)
+}
+
+// removeRecord removes a record from the store. It syncs the store only if the record exists.
+func removeRecord(hs *hostState, name string) error {
+	if info, err := hs.store.Dir.Stat(name); err != nil || info.Kind == safefs.Absent {
 		return err
 	}
-	return record.Remove(hs.store.Dir, unverifiedFile)
+	return record.Remove(hs.store.Dir, name)
 }

@@ -20,10 +20,11 @@ echo >>/srv/starts
 [ ! -e /srv/web/nginx.pid ] || kill "$(cat /srv/web/nginx.pid)"
 while [ ! -e /srv/go-on ]; do sleep 0.05; done
 rm /srv/go-on
+[ ! -e /srv/fails-early ] || exit 1
 while [ -e /srv/web/nginx.pid ]; do sleep 0.05; done
 setsid "$1" -c /srv/web/nginx.conf -e /srv/web/error.log >/dev/null 2>&1 &
 while [ ! -s /srv/web/nginx.pid ]; do sleep 0.05; done
-[ ! -e /srv/fails ]
+[ ! -e /srv/fails-late ]
 `
 
 // slowReloadFixture is a sandbox whose service is down for as long as its reload command runs.
@@ -111,7 +112,7 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	s.checkServedCertificate(second)
 	s.checkNothingPending()
 
-	s.write("/srv/fails", "")
+	s.write("/srv/fails-early", "")
 	if d := s.deliver(third); d.Err != nil || d.Reloading == nil {
 		t.Fatalf("%+v", d)
 	}
@@ -120,7 +121,7 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if d := s.resume(); d.Err == nil || !strings.Contains(d.Err.Error(), "exit status 1") || d.Reloading == nil || d.RolledBack {
 		t.Errorf("failed: %+v", d)
 	}
-	must.OK(t, os.Remove("/srv/fails"))
+	must.OK(t, os.Remove("/srv/fails-early"))
 	s.installer.Outage = savedOutage
 	if d := s.resume(); d.Err != nil || !d.RolledBack {
 		t.Errorf("back: %+v", d)
@@ -130,6 +131,16 @@ func TestSlowReloadIsPostponedAndResumed(t *testing.T) {
 	if starts, err := os.ReadFile("/srv/starts"); err != nil || len(starts) != 3 {
 		t.Errorf("started %d times, %v", len(starts), err)
 	}
+
+	s.write("/srv/fails-late", "")
+	if d := s.deliver(third); d.Err != nil || d.Reloading == nil {
+		t.Fatalf("%+v", d)
+	}
+	if d := s.resume(); d.Err != nil || must.Get(s.installer.State(nil))(t).ReloadFailure == "" {
+		t.Errorf("failed after the restart: %+v", d)
+	}
+	s.checkServedCertificate(third)
+	s.checkNothingPending()
 }
 
 // checkNothingPending checks that there is no unfinished installation, pending reload or stopped

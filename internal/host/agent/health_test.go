@@ -8,8 +8,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/shared/alarm"
 )
 
 func hasAlarm(s *Status, kind AlarmKind) bool {
@@ -41,5 +45,14 @@ func TestUnverifiedCertificateWithoutUnitRaisesAlarm(t *testing.T) {
 		if !hasAlarm(s.Status, AlarmNotServed) {
 			t.Errorf("port open %v: the daemon has alarms %v", open, s.Alarms)
 		}
+	}
+}
+
+func TestFailedHookOfServedCertificateRaisesAlarm(t *testing.T) {
+	s := &State{Status: &Status{}, saved: &stateFile{}}
+	s.Sets = []SetState{{Name: "mail"}, {Name: "web", State: install.State{ReloadFailure: "reload with /bin/hook: exit status 7"}}}
+	s.assess(&facts{})
+	if len(s.Alarms) != 1 || s.Level != alarm.Warning || s.Alarms[0].Certificate != "web" || !strings.Contains(s.Alarms[0].Reason, "/bin/hook") {
+		t.Errorf("got %+v", s.Alarms)
 	}
 }

@@ -77,7 +77,7 @@ func (p *retryPolicy) recordFailure(log *slog.Logger, err error, remainingValidi
 		message = "waiting for an operator's approval"
 		event = agent.EventRefused
 	case agent.IsNotServed(err):
-		message = "the service did not present the new certificate, so it was rolled back (a copy is kept as refused-NNNNNN in the state directory)"
+		message = "the service failed to reload or to present the new certificate, so the certificate was rolled back (a copy is kept as refused-NNNNNN in the state directory)"
 		event = agent.EventNotServed
 	case agent.IsRestricted(err):
 		delay = restrictedDelay
