@@ -89,17 +89,28 @@ func withPostgreSQL(ctx context.Context, t *testing.T, env *testEnv) {
 	must.OK(t, env.Spire.WriteFile("/etc/keylime/verifier.conf.d/20-database.conf", []byte(config), 0o444))
 }
 
-func TestDatabaseOutageIsReportedAsStalledVerifier(t *testing.T) {
-	c := newAttestedEnv(t, withPostgreSQL)
-	c.pgCtl(c.ctx, t, "stop")
-	wait.ForSuccess(t, time.Minute, func(ctx context.Context) error {
-		_, err := c.Spire.MustRun(ctx, "grep", "from database. Stopping polling", "/var/log/keylime/verifier.log")
-		return err
-	})
-	c.pgCtl(c.ctx, t, startPostgreSQL)
-
+// stallVerifier stops the database until the verifier has stopped polling once more.
+func (c *controllerEnv) stallVerifier() {
+	c.t.Helper()
+	countStalls := func() int {
+		return strings.Count(string(must.Get(c.Spire.ReadFile("/var/log/keylime/verifier.log"))(c.t)), "from database. Stopping polling")
+	}
+	before := countStalls()
+	c.pgCtl(c.ctx, c.t, "stop")
+	wait.For(c.t, time.Minute, "the verifier to stop polling", func() bool { return countStalls() > before })
+	c.pgCtl(c.ctx, c.t, startPostgreSQL)
 	c.pollUntilAlarm("Keylime does not attest auth")
+}
+
+func TestVerifierThatStallsAfterDatabaseOutageIsRestartedOnce(t *testing.T) {
+	c := newAttestedEnv(t, withPostgreSQL)
+	c.stallVerifier()
+	c.waitUntilShown(attestedWithBase, "")
+	checkEqual(t, c.poll(1), "")
+
+	c.stallVerifier()
 	c.pollUntilAlarm("critical verifier: Keylime's verifier has stopped polling")
+	c.poll(1)
 	if shown := c.shown(); !shown.Severe || !strings.Contains(shown.Hint, "systemctl restart keylime_verifier") {
 		t.Errorf("shown as %+v", *shown)
 	}

@@ -55,6 +55,18 @@ func (t *Tenant) WithKeylime(ctx context.Context, fn func(install.Tenant) error)
 	return t.set.installer.WithTenant(ctx, t.set.items, fn)
 }
 
+// RestartVerifier restarts a stalled verifier if this host manages it. See [install.Installer.RestartVerifier].
+func (t *Tenant) RestartVerifier(ctx context.Context) (restarted bool, err error) {
+	// A renewal holds this lock while it installs, so the two wait for each other instead of failing.
+	if err := t.agent.tpmLock.Acquire(ctx, 1); err != nil {
+		return false, err
+	}
+	defer t.agent.tpmLock.Release(1)
+	installer := *t.set.installer
+	installer.Sign = t.agent.signInTPM
+	return installer.RestartVerifier(ctx, t.set.items)
+}
+
 // LogIn logs in to OpenBao with the host's role, without requesting a certificate.
 func (t *Tenant) LogIn(ctx context.Context) (*bao.Session, error) {
 	session, _, err := t.agent.TryLogin(ctx)

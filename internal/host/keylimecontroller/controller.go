@@ -40,6 +40,8 @@ type Tenant interface {
 	Config() config.Keylime
 	// WithKeylime calls fn with the tenant certificate that is currently installed.
 	WithKeylime(ctx context.Context, fn func(install.Tenant) error) error
+	// RestartVerifier restarts the verifier if this host manages it, but at most once an hour.
+	RestartVerifier(ctx context.Context) (restarted bool, err error)
 	// LogIn logs in to OpenBao.
 	LogIn(ctx context.Context) (*bao.Session, error)
 	// Read returns the hosts' attestation records from OpenBao.
@@ -68,7 +70,7 @@ type Controller struct {
 
 	// These flags record whether the last attempt failed, so that a persistent error is logged only
 	// once.
-	readFailed, pollFailed bool
+	readFailed, pollFailed, restartFailed bool
 
 	registrations   registrationCache
 	provenBindings  map[string]keylimestate.Binding // keyed by agent UUID
@@ -237,6 +239,7 @@ func (c *Controller) pollAndRaiseAlarms(ctx context.Context, countFailures bool)
 		p.reportFailure(ctx, err)
 	}
 	c.pollFailed = err != nil
+	p.restartStalledVerifier(ctx)
 	p.trackLapses(countFailures)
 	p.trackRestrictions()
 	p.publishStates()

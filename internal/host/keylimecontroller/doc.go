@@ -14,10 +14,11 @@
 //     unreachable (add.go, policies.go, rollout.go).
 //   - Report the changes to OpenBao, and raise alarms for unattested and restricted hosts (lapses.go,
 //     restrictions.go).
+//   - Restart a verifier that has stopped polling, if it runs on this host (stall.go).
 //   - If quarantine = true, request a quarantine for hosts with a proven violation (violations.go,
 //     quarantine.go, suspension.go).
 //
-// The controller modifies Keylime only for hosts with an "attest" setting in fleet.toml. Unless an
+// The controller modifies Keylime's records only for hosts with an "attest" setting in fleet.toml. Unless an
 // operator has requested a reset, the only failure that it clears is one from a power loss. It
-// stores nothing locally except its alarms.
+// stores nothing locally except its alarms and the time of that restart.
 package keylimecontroller

@@ -31,6 +31,8 @@ type memoryTenant struct {
 	mayQuarantine      bool
 	keylimeErr         error
 	readErr, reportErr error
+	mayRestart         bool // whether the verifier runs on this host, and was not restarted within the hour
+	restartErr         error
 
 	mu     sync.Mutex
 	stored keylimestate.Fleet
@@ -47,6 +49,15 @@ func (m *memoryTenant) WithKeylime(_ context.Context, fn func(install.Tenant) er
 		return m.keylimeErr
 	}
 	return fn(m.keylime)
+}
+
+func (m *memoryTenant) RestartVerifier(context.Context) (bool, error) {
+	if !m.mayRestart || m.restartErr != nil {
+		return false, m.restartErr
+	}
+	m.mayRestart = false
+	m.events = append(m.events, "RESTART")
+	return true, nil
 }
 
 func (*memoryTenant) LogIn(context.Context) (*bao.Session, error) { return &bao.Session{}, nil }

@@ -56,6 +56,8 @@ var fleetSteps = map[string]fleetStep{
 	"quarantine-on":    func(f *testFleet) { f.mayQuarantine = true },
 	"no-certificate":   func(f *testFleet) { f.keylimeErr = install.ErrNotInstalled },
 	"backing-off":      func(f *testFleet) { f.controller.rejectedUntil = time.Now().Add(time.Hour) },
+	"local-verifier":   func(f *testFleet) { f.mayRestart = true },
+	"restart-fails":    func(f *testFleet) { f.restartErr = install.ErrUnreadable },
 	"canceled-poll": func(f *testFleet) {
 		ctx, cancel := context.WithCancel(f.t.Context())
 		cancel()
@@ -65,6 +67,7 @@ var fleetSteps = map[string]fleetStep{
 		for name, since := range f.controller.respondingSince {
 			f.controller.respondingSince[name] = since.Add(-10 * time.Minute)
 		}
+		f.controller.lapses.verifierRestartedAt = f.controller.lapses.verifierRestartedAt.Add(-10 * time.Minute)
 	},
 
 	// The records in OpenBao.

@@ -6,10 +6,12 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 // stallDelay exceeds the longest pause of a verifier that is still retrying, which is 32 seconds by
@@ -46,5 +48,27 @@ func (p *poll) detectStalls(ctx context.Context) {
 		if h := p.hosts[name]; time.Since(since) > stallDelay || h.Status.Cause == keylimestate.CauseStalled {
 			h.setCause(keylimestate.CauseStalled, errStalled)
 		}
+	}
+}
+
+// restartStalledVerifier restarts the verifier if this poll has found a stall, because nothing else makes
+// the verifier poll again.
+func (p *poll) restartStalledVerifier(ctx context.Context) {
+	isStalled := func(h *hostState) bool { return h.status.Cause == keylimestate.CauseStalled }
+	if !slices.ContainsFunc(slices.Collect(maps.Values(p.hosts)), isStalled) {
+		p.restartFailed = false
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	restarted, err := p.tenant.RestartVerifier(ctx)
+	if err != nil && !p.restartFailed {
+		p.log.Error("cannot restart the stalled verifier", "error", err, "hint", errhint.Of(err))
+	}
+	p.restartFailed = err != nil
+	if restarted {
+		p.log.Warn("restarted the verifier, because it had stopped polling Keylime agents that respond")
+		p.lapses.verifierRestartedAt = time.Now()
+		p.followUp = true
 	}
 }

@@ -34,7 +34,7 @@ var storedMarkers = []string{
 
 	// Files in the agent's state directory.
 	"status.json", "tpm.json", "srk.pub", "announced.json", "retired-roots", "successor-roots", "successions", "system-store",
-	"told-alarms", "keylime-alarms", "journal", "found", "doubts", "verified-names", "reactivated", "reload-failure", "install.lock",
+	"told-alarms", "keylime-alarms", "journal", "found", "doubts", "verified-names", "reactivated", "reload-failure", "verifier-restarted", "install.lock",
 	"current", "current.new", "gen-", "refused-", ".omen-manifest", ".sealed", ".forms",
 
 	// Files that "omen-agent join" writes.
