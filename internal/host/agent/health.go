@@ -29,6 +29,7 @@ type facts struct {
 	rootErr  error                   // why the record of the storage root key is unusable
 	copyErrs map[string]error        // why the sealed copy of a secret is unusable, keyed by its name
 	local    []Alarm                 // from [Agent.LocalChecks]
+	outdated []OutdatedService
 
 	confinement *Confinement
 	otherJobs   []string // from [Agent.ConflictingJobs]
@@ -70,6 +71,7 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 	for _, c := range s.Certificates {
 		f.observeUnit(ctx, c.Name, UnitOf(c.Config), c.Config.Service.Unit == "")
 	}
+	a.observeUnlistedServices(ctx, s, f)
 	a.observeSecrets(ctx, f)
 	f.confinement = a.Confinement(ctx, s)
 	f.otherJobs = a.otherJobs(ctx)

@@ -32,6 +32,7 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 		}
 	}
 	observed := a.observe(ctx, s, probeAndRecord)
+	observed.outdated = a.reloadOutdated(ctx, s, observed.outdated)
 	akName := a.inspectTPM(ctx, s)
 	a.allowSettling(s, observed)
 	s.assess(observed)

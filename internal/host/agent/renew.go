@@ -98,9 +98,9 @@ func (r *renewal) installAndVerify(ctx context.Context) (*Outcome, error) {
 	return outcome, dropErr
 }
 
-// finish runs after both a successful and a failed renewal. It updates the system trust store and the
-// secrets, records the result, and reports the result to OpenBao. It returns runErr, or else the error
-// from updating the system trust store.
+// finish runs after both a successful and a failed renewal. It updates the system trust store, the
+// secrets and the unlisted services, records the result, and reports the result to OpenBao. It returns
+// runErr, or else the error from updating the system trust store.
 func (r *renewal) finish(ctx context.Context, outcome *Outcome, runErr error) error {
 	a := r.agent
 	trustErr := a.syncSystemTrust(ctx)
@@ -110,6 +110,9 @@ func (r *renewal) finish(ctx context.Context, outcome *Outcome, runErr error) er
 	}
 	if len(a.config.Secrets) > 0 || a.secrets().InUse() {
 		r.finishSecrets(ctx, outcome, runErr)
+	}
+	if len(r.installed) > 0 {
+		a.updateUnlistedServices(ctx)
 	}
 	r.reportOutcome(ctx, outcome)
 	if runErr != nil {

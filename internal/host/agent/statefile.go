@@ -46,6 +46,9 @@ type stateFile struct {
 	// FailedCertificates names the certificates that Failure is about, unless it is about the whole host.
 	FailedCertificates []string `json:"failed_certificates,omitempty"`
 
+	// Outdated holds the unlisted services that have kept an outdated certificate, keyed by profile.
+	Outdated map[string]outdatedRecord `json:"outdated,omitempty"`
+
 	// These fields hold what only some commands observe, so that all commands can show it.
 	TPM            tpmHealth      `json:"tpm,omitzero"`
 	CheckInFailure checkInFailure `json:"check_in_failure,omitzero"`

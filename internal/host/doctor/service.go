@@ -12,7 +12,6 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
-	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -58,7 +57,18 @@ func checkServedCertificates(ctx context.Context, env *checkEnv) []Result {
 			results = append(results, env.checkUnitFault(ctx, c.Name, agent.UnitOf(&c))...)
 		}
 	}
-	return append(results, env.checkOtherServices(ctx, config.InstalledServices(env.Root))...)
+	return append(results, env.checkUnlistedServices(ctx)...)
+}
+
+func (env *checkEnv) checkUnlistedServices(ctx context.Context) (results []Result) {
+	outdated, err := env.agent.OutdatedServices(ctx, env.state())
+	if err != nil {
+		return warningResult("", "systemctl status", "%v", err)
+	}
+	for _, o := range outdated {
+		results = append(results, problemResult(o.Unit, o.Hint, "%s", o.Reason)...)
+	}
+	return results
 }
 
 // isStopped reports whether the unit of a certificate is known to have been stopped without a failure.

@@ -7,15 +7,18 @@ import (
 )
 
 // InstalledServices returns the services of the built-in profiles that have a probe address, and whose
-// unit is installed below root. The keys are the names of the profiles.
-func InstalledServices(root string) map[string]Service {
+// unit is installed below root. The keys are the names of the profiles. The reload commands are those for
+// a service that reads its certificate from dir.
+func InstalledServices(root, dir string) map[string]Service {
 	services := map[string]Service{}
 	for _, name := range program.BuiltInNames() {
 		p, err := parseProgram("", program.BuiltInProfile(name))
 		if err != nil { // Keylime's components have no profile file
 			continue
 		}
-		if s := p.resolve(root).Service; s.Probe != "" && s.Unit != "" && hostRoot(root).hasUnit(s.Unit) {
+		c := Certificate{Name: name, Files: Files{Folder: dir}}
+		c.applyProfile(p.resolve(root))
+		if s := c.Service; s.Probe != "" && s.Unit != "" && hostRoot(root).hasUnit(s.Unit) {
 			services[name] = s
 		}
 	}

@@ -96,8 +96,8 @@ func (s *Systemd) DropQueries(count int) {
 	s.drops = count
 }
 
-// TakeCalls returns and forgets the requests to stop, restart, enable or disable a unit, as method names
-// separated by spaces.
+// TakeCalls returns and forgets the requests to stop, restart, reload, enable or disable a unit, as method
+// names separated by spaces.
 func (s *Systemd) TakeCalls() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +146,7 @@ func (s *Systemd) respond(conn net.Conn, request *godbus.Message) {
 func (s *Systemd) call(conn net.Conn, request *godbus.Message) ([]any, error) {
 	method := fmt.Sprint(request.Headers[godbus.FieldMember].Value())
 	switch method {
-	case "StopUnit", "RestartUnit", "EnableUnitFiles", "DisableUnitFiles":
+	case "StopUnit", "RestartUnit", "ReloadUnit", "EnableUnitFiles", "DisableUnitFiles":
 		s.calls = append(s.calls, method)
 	}
 	unit := Properties{"LoadState": "not-found", "ActiveState": "inactive"}
@@ -172,7 +172,7 @@ func (s *Systemd) call(conn net.Conn, request *godbus.Message) ([]any, error) {
 		return []any{true, []dbus.EnableUnitFileChange{}}, nil
 	case "DisableUnitFiles":
 		return []any{[]dbus.DisableUnitFileChange{}}, nil
-	case "StopUnit", "RestartUnit":
+	case "StopUnit", "RestartUnit", "ReloadUnit":
 		return []any{s.finishJob(fmt.Sprint(request.Body[0]))}, nil
 	}
 	return nil, fmt.Errorf("%s %v is not supported", method, request.Body)
