@@ -72,8 +72,9 @@ func TestForeignContentSurvives(t *testing.T) {
 				file := webLiveDir + name
 				wantCopies := []string{siteContent}
 				if hasOriginal {
-					h.write(file, "before Omen", 0o600)
-					wantCopies = append(wantCopies, "before Omen")
+					original := "before Omen\n" + string(h.ca.RootPEM)
+					h.write(file, original, 0o600)
+					wantCopies = append(wantCopies, original)
 				}
 				must.OK(t, h.renew(h.webItem()))
 				must.OK(t, h.renew(h.webItem()))

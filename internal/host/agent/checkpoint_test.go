@@ -119,6 +119,7 @@ func TestSetWithLostRecordIsNotRemovedAsNew(t *testing.T) {
 	for _, lost := range []string{"web/" + record.OriginalName, "web"} {
 		a, root := newAgentWithInstalledSets(t)
 		must.OK(t, os.RemoveAll(filepath.Join(root, install.DefaultStateDir, lost)))
+		must.OK(t, os.Truncate(filepath.Join(root, "etc/web/omen/ca.crt"), 0)) // each offline renewal has a new CA
 		checkpoint := must.Get(a.Checkpoint())(t)
 		updated := a.withChangedConfig(changeWebKeyMode)
 		updated.mustRenewOffline(t, "web")
