@@ -72,9 +72,8 @@ func TestForeignContentSurvives(t *testing.T) {
 				file := webLiveDir + name
 				wantCopies := []string{siteContent}
 				if hasOriginal {
-					original := "before Omen\n" + string(h.ca.RootPEM)
-					h.write(file, original, 0o600)
-					wantCopies = append(wantCopies, original)
+					h.write(file, "before Omen", 0o600)
+					wantCopies = append(wantCopies, "before Omen")
 				}
 				must.OK(t, h.renew(h.webItem()))
 				must.OK(t, h.renew(h.webItem()))

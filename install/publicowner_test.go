@@ -36,7 +36,7 @@ func TestPublicFilesInheritPermissions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, originalPath := newTestHost(t), "etc/web/omen/"+tc.file
-			h.write(originalPath, string(h.ca.RootPEM), tc.mode)
+			h.write(originalPath, "original content", tc.mode)
 			must.OK(t, os.Chown(h.path(originalPath), tc.uid, tc.gid))
 			must.OK(t, os.Chmod(h.path(originalPath), tc.mode))
 			for _, step := range []string{"first", "second"} {

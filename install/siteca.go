@@ -9,15 +9,19 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"unicode/utf8"
 
 	"funlab.casa/omen/install/internal/livedir"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/x509util"
 )
 
 const siteCAHint = "choose another directory for the certificate. Or rename that file, and correct the configuration of each service that reads it"
+
+var errUnknownCAs = errors.New("it is not a regular file with only PEM certificates, so it may have a CA outside the fleet's chain")
 
 // checkSiteCAFile returns an error if a first installation would remove a CA from the site's ca.crt. A service
 // may verify its clients with that file, and no probe would notice that it refuses them.
@@ -33,11 +37,16 @@ func checkSiteCAFile(hs *hostState, next snapshot) error {
 		if slices.ContainsFunc(next.liveNames(), isOwnLink) {
 			return nil
 		}
-		file, mayBeForeign, err := readLiveEntry(hs, dir, keylime.BundleFile)
-		if err != nil || !mayBeForeign {
-			return err
+		file, err := dir.ReadEntry(keylime.BundleFile, keypair.MaxFile)
+		switch {
+		case file.Link != "", errors.Is(err, safefs.ErrUnsafeFile), errors.Is(err, safefs.ErrTooLarge):
+			err = errUnknownCAs
+		case err != nil:
+			return safefs.IgnoreNotExist(err)
+		default:
+			err = checkKeepsCAs(file.Content, next.bundle())
 		}
-		if err := checkKeepsCAs(file.content, next.bundle()); err != nil {
+		if err != nil {
 			return errhint.Errorf(siteCAHint, "%s %w: %w", hs.livePath(keylime.BundleFile), ErrNotAdoptable, err)
 		}
 		return nil
@@ -48,8 +57,9 @@ func checkSiteCAFile(hs *hostState, next snapshot) error {
 // the same name and key counts as the same CA.
 func checkKeepsCAs(existing, bundle []byte) error {
 	siteCAs, err := keypair.ParseCertificates(existing)
-	if err != nil || len(siteCAs) == 0 {
-		return errors.New("it is not a regular file with only PEM certificates, so it may have a CA outside the fleet's chain")
+	mayBeDER := len(siteCAs) == 0 && !utf8.Valid(existing)
+	if err != nil || mayBeDER {
+		return errUnknownCAs
 	}
 	fleetCAs, err := keypair.ParseCertificates(bundle)
 	if err != nil {

@@ -24,7 +24,7 @@ func TestFirstInstallationKeepsCAFileWithOtherCA(t *testing.T) {
 	}{
 		"fleet's chain":     {func(ca *testca.CA) string { return string(ca.Bundle()) }, ""},
 		"fleet's root":      {func(ca *testca.CA) string { return string(ca.RootPEM) }, ""},
-		"empty":             {func(*testca.CA) string { return "" }, ""},
+		"no CA":             {func(*testca.CA) string { return "# to do\n" }, ""},
 		"other CA":          {func(*testca.CA) string { return devices }, "devices"},
 		"both":              {func(ca *testca.CA) string { return string(ca.Bundle()) + devices }, "devices"},
 		"same name":         {func(*testca.CA) string { return string(testca.New(t, "book").RootPEM) }, "book"},
@@ -64,6 +64,11 @@ func TestCAFileIsCheckedAgainAfterFailedFirstInstallation(t *testing.T) {
 	h.write(webCAFile, string(testca.New(t, "devices").RootPEM), 0o644)
 	if err := h.renew(h.webItem()); !errors.Is(err, ErrNotAdoptable) {
 		t.Errorf("got %v", err)
+	}
+	must.OK(t, os.Remove(h.path(webCAFile)))
+	must.OK(t, os.Symlink("/etc/ssl/devices.crt", h.path(webCAFile)))
+	if err := h.renew(h.webItem()); !errors.Is(err, errUnknownCAs) {
+		t.Errorf("with a symlink: got %v", err)
 	}
 }
 
