@@ -195,21 +195,30 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 }
 
 // followDeployHookGuide checks that the guide's script runs after the new certificate is installed,
-// that a failing script undoes a renewal, and that omen-agent starts a service that the script has stopped.
+// that a failing script undoes a renewal only if the service lacks the certificate, and that omen-agent
+// starts a service that the script has stopped.
 func (f *pageFleet) followDeployHookGuide(t *testing.T) {
 	f.run(t, page{path: "docs/services.md#run-a-script-after-each-renewal-deploy-hook"})
 
 	web3 := f.web3.forTest(t)
 	const lastRecord = "tail -n 1 /var/log/renewals.log"
 	web3.runUntil(lastRecord, func(output string, _ bool) bool { return strings.TrimSpace(output) == web3.installedCertificate() })
-	before := web3.installedCertificate()
+	first := web3.installedCertificate()
 	web3.mustRun("echo 'exit 1' >>/usr/local/bin/after-renewal")
+	web3.waitForMessage("omen-agent renew --certificate nginx", "the reload has failed")
+	web3.waitForMessage("omen-agent status", "after-renewal")
+	before := web3.installedCertificate()
+	if before == first {
+		t.Error("a script that fails after its reload has undone the renewal")
+	}
+
+	web3.mustRun("sed -i 's/systemctl reload/: &/' /usr/local/bin/after-renewal")
 	web3.waitForMessage("omen-agent renew --certificate nginx", "rolled back")
 	if got := web3.installedCertificate(); got != before {
 		t.Errorf("after a failing script: got %s, want %s", got, before)
 	}
 
-	web3.mustRun("sed -i 's/systemctl reload/systemctl stop/' /usr/local/bin/after-renewal")
+	web3.mustRun("sed -i 's/: systemctl reload/systemctl stop/' /usr/local/bin/after-renewal")
 	web3.waitForMessage("omen-agent renew --certificate nginx", "rolled back to the previous certificates")
 	wantServed(t, f.bao.forTest(t).mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
