@@ -236,7 +236,7 @@ func emptyStore(store generation.Store) error {
 	errs = append(errs, store.Prune())
 	errs = append(errs, store.RemoveRefused())
 	errs = append(errs, store.RemoveRunDir())
-	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, verifiedNamesFile, generation.AccessName, keylimeguard.CommandFileName, record.OriginalName} {
+	for _, name := range []string{record.JournalName, reactivationsFile, unverifiedFile, verifiedNamesFile, reloadFailureFile, verifierRestartFile, generation.AccessName, keylimeguard.CommandFileName, record.OriginalName} {
 		errs = append(errs, store.Dir.Remove(name+".new"))
 		// Ignore EISDIR. A directory that was moved aside is kept, because omen-agent did not write
 		// its contents.
