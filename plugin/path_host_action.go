@@ -90,7 +90,7 @@ func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *
 			return endOneBootKey(ctx, tx, name)
 		}
 		if stateByAction[action] == hostActive {
-			if err := resetFailedAttestation(ctx, tx, name, h.State != hostActive, b.wallClock()); err != nil {
+			if err := resetFailedAttestation(ctx, tx, name, b.wallClock()); err != nil {
 				return err
 			}
 		}
@@ -169,7 +169,7 @@ const (
 	hostActionDescription = `
 Once a disable or quarantine request has returned, the host's logins are refused. A login
 that is in progress at that moment may still get a token. The enable action reverts both
-states, and clears a violation of the host's Keylime policy.
+states, and clears the host's Keylime violation or failed attestation.
 
 Existing tokens remain valid until they expire, and certificates until they expire or are
 revoked. To block existing tokens as well, disable the host's identity entity in OpenBao.

@@ -30,7 +30,7 @@ import (
 
 type applyCommand struct {
 	fleetFlags `embed:""`
-	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent, renews the certificate of a failed service, clears the host's Keylime violation, and accepts a new login key. Default: all hosts."`
+	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent, renews the certificate of a failed service, and accepts a new login key. Default: all hosts."`
 	Package    []string     `type:"existingfile" sep:"none" placeholder:"FILE" help:"Install this omen-agent package (.deb or .rpm) on hosts that have an older version or none. Repeat it for each architecture."`
 	Wait       durationFlag `placeholder:"DURATION" help:"Afterwards, wait up to this long (such as 10m) for all hosts to report the new configuration, and for Keylime to attest the hosts with an attest setting. Exit with code 10 on timeout, or for a quarantined host."`
 	Without    []string     `placeholder:"HOST" help:"With --wait, do not wait for this host. Can be repeated."`

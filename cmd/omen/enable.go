@@ -17,8 +17,8 @@ type enableCommand struct {
 func (*enableCommand) Help() string {
 	return `The host can log in again, and renews at once if omen can reach it over SSH. Revoked certificates stay revoked.
 
-This also clears a violation of the host's Keylime policy. To clear the violation of an active host, name
-that host, because a pattern selects only hosts that cannot log in.`
+This also clears the host's Keylime violation or failed attestation. To clear that of an active host, name
+the host, because a pattern selects only hosts that cannot log in.`
 }
 
 // Run allows quarantined or disabled hosts to log in again.

@@ -123,12 +123,29 @@ func TestApplyCorrectsDriftButKeepsViolation(t *testing.T) {
 
 	for _, state := range []keylimestate.State{keylimestate.Deleted, keylimestate.Failing} {
 		f.reportNode(state, keylimestate.Findings{Violation: true, Drifted: true})
-		f.omen("apply -y").expect(0, "omen apply node")
+		f.omen("apply -y").expect(0, "omen enable node")
+		f.omen("apply -y --no-ssh node").expect(0, "omen enable node")
 		if f.nodeRecord().NeedsAdd() {
 			t.Errorf("apply has rewritten the settings in the state %s", state)
 		}
 	}
-	f.omen("apply -y --no-ssh --wait 1s node").expect(10, "clear the failed attestation", "the host fails attestation")
+	f.omen("apply -y --no-ssh --wait 1s node").expect(10, "the host fails attestation")
+}
+
+func TestEnableClearsFailedAttestationOfNamedHost(t *testing.T) {
+	f := newKeylimeFleet(t)
+	f.reportNode(keylimestate.Failing, keylimestate.Findings{})
+	runOmenLine(t, "status").expect(10, "omen enable node")
+	f.omen("apply -y --no-ssh node").expect(0, "omen enable node")
+	runOmenLine(t, "enable -y no*").expect(0, "nothing to do")
+	if f.nodeRecord().NeedsAdd() {
+		t.Error("the failure is being cleared")
+	}
+	runOmenLine(t, "enable -y node").expect(0, "clear its failed attestation")
+	f.omen("apply -y --no-ssh node").expect(0)
+	if r := f.nodeRecord(); !r.NeedsAdd() || !r.Settings.Reset {
+		t.Errorf("settings %+v", r.Settings)
+	}
 }
 
 func TestPolicyCheckFindsAgentByHostName(t *testing.T) {

@@ -136,8 +136,9 @@ func TestViolationIsShownAfterHostPassesAgain(t *testing.T) {
 	f := newKeylimeFleet(t)
 	f.reportNode(keylimestate.Failing, keylimestate.Findings{Violation: true})
 	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
-	runOmenLine(t, "status").expect(10, "no operator has cleared that", "omen apply node")
-	f.omen("apply -y --no-ssh node").expect(0, "clear the failed attestation")
+	runOmenLine(t, "status").expect(10, "no operator has cleared that", "omen enable node")
+	f.omen("apply -y --no-ssh node").expect(0, "no operator has cleared that")
+	runOmenLine(t, "enable -y node").expect(0, "clear its Keylime violation")
 	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
 	if v := f.nodeRecord().ProvenViolation(); v != nil {
 		t.Errorf("the violation %+v remains", v)

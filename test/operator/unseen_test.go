@@ -173,7 +173,7 @@ func applyWithPause(t *testing.T, file string, h *fleettest.Host, meanwhile func
 	return fmt.Sprint(hostErr)
 }
 
-func TestApplyClearsOnlyViolationThatItHasShown(t *testing.T) {
+func TestNamingHostClearsNoViolation(t *testing.T) {
 	f := newAttestedWeb(t, keylimestate.GivenUp)
 	if got := applyWithPause(t, f.file, f.web, func() { f.poll(keylimestate.Pending, false) }); got != "<nil>" {
 		t.Errorf("a routine poll has caused the error %s", got)
@@ -185,8 +185,8 @@ func TestApplyClearsOnlyViolationThatItHasShown(t *testing.T) {
 	}
 	f.wantViolation(true)
 
-	applyWithPause(t, f.file, f.web, f.violate) // this plan shows the violation, which the host still has
-	f.wantViolation(false)
+	applyWithPause(t, f.file, f.web, f.violate) // this plan knows of the violation
+	f.wantViolation(true)
 }
 
 func TestApplyKeepsEditOfPolicyDuringJoin(t *testing.T) {

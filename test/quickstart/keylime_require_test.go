@@ -166,8 +166,8 @@ func (s *requiringSite) endAttestationWithLineBreak() {
 	s.wantNoSecret()
 	s.node.powerOff()
 	s.node.powerOn()
-	s.expect(0, "omen host node1", "RESTRICTED", "omen apply node1")
-	s.mustRun("omen apply node1 --yes")
+	s.expect(0, "omen host node1", "RESTRICTED", "omen enable node1")
+	s.mustRun("omen enable node1 --yes")
 	s.waitForRestriction(false)
 	s.wantFullAccess()
 }

@@ -22,7 +22,7 @@ import (
 // blocked now. OpenBao rejects logins of a disabled identity, so a host stays quarantined if its identity
 // cannot be enabled.
 //
-// The plugin clears a violation even if the host is active. Enable therefore sends that request for an
+// The plugin clears a failed attestation even if the host is active. Enable therefore sends that request for an
 // active host only if args has the host's name.
 func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string) {
 	p = &plan.Plan{Bao: bao, ContinueOnError: true}
@@ -31,7 +31,7 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 		return current
 	}
 	names := snapshot.ExpandPatterns(bao, args)
-	violations := openViolations(p)
+	records := keylimeRecords(p)
 	found := false
 	for _, name := range names {
 		identities := enableIdentities(p, name)
@@ -53,10 +53,7 @@ func Enable(bao *openbao.Client, args ...string) (p *plan.Plan, blocked []string
 		}
 		found = true
 		step.DependsOn = identities
-		if violation := violations[name]; violation != nil {
-			step.Description += fmt.Sprintf(", and clear its Keylime violation %q", violation.Reason)
-			p.Basis = append(p.Basis, termsafe.Time(violation.At))
-		}
+		describeClearedFailure(p, step, records.Record(name))
 	}
 	if !found {
 		bao.Fail(snapshot.HostNotFound(names...))
@@ -74,21 +71,27 @@ func describeBlock(h openbao.Host) string {
 	return fmt.Sprintf("%s was %s at %s by %s (%s)", h.Name, h.State, termsafe.Time(change.At), change.By, reason)
 }
 
-// openViolations returns the violation of each host that has one. It adds a note if it cannot read them.
-func openViolations(p *plan.Plan) map[string]*keylimestate.Violation {
+// keylimeRecords returns the hosts' attestation records. It adds a note if it cannot read them.
+func keylimeRecords(p *plan.Plan) *keylimestatus.Attestations {
 	child := p.Bao.Child()
 	records := child.Keylime()
 	if child.Err() != nil {
 		p.Notef("cannot tell whether this also clears a Keylime violation, because the attestation records could not be read")
 	}
-	if records == nil {
-		return nil
+	return keylimestatus.NewAttestations(records)
+}
+
+// describeClearedFailure adds the failure that a step clears to its description, and to the plan's basis.
+func describeClearedFailure(p *plan.Plan, step *plan.Step, record keylimestate.Record) {
+	violation := record.OpenViolation()
+	switch {
+	case violation != nil:
+		step.Description += fmt.Sprintf(", and clear its Keylime violation %q", violation.Reason)
+		p.Basis = append(p.Basis, termsafe.Time(violation.At))
+	case record.Settings != nil && record.HasFailed():
+		step.Description += ", and clear its failed attestation"
+		p.Basis = append(p.Basis, step.Description)
 	}
-	violations := map[string]*keylimestate.Violation{}
-	for _, h := range records.Hosts {
-		violations[h.Name] = h.OpenViolation()
-	}
-	return violations
 }
 
 // WarnAboutMissingConditions warns about each named host for which OpenBao does not enforce the file's

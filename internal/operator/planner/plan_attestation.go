@@ -103,7 +103,7 @@ func lacksPushPolicy(h *fleet.Host, stored keylimestate.Record) bool {
 
 // planKeylimeSettings plans to write the host's Keylime settings if they differ from the file. It
 // also does so if the operator named the host on the command line and its agent has to be added to
-// the verifier again. Only a new policy or naming the host clears a failed attestation.
+// the verifier again. Only a new policy clears a failed attestation. Naming the host does not.
 func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *Step {
 	step := p.addStep(Attest, "store the Keylime settings"+keylimestatus.PolicySuffix(p.host.Policy))
 	desired := keylimestate.Settings{Policy: p.host.Policy}
@@ -112,8 +112,8 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 	}
 	previous := stored.Settings
 	status := stored.Status
-	hasFailed := status.State == keylimestate.Failing || stored.ProvenViolation() != nil
-	isResetRequested := p.isNamed && needsReset(stored)
+	hasFailed := stored.HasFailed()
+	isResetRequested := p.isNamed && !hasFailed && needsReset(stored)
 	switch {
 	case previous == nil:
 		if RequiresAttestation(p.host) {
@@ -137,6 +137,9 @@ func (p *hostPlanner) planKeylimeSettings(v visit, stored keylimestate.Record) *
 		desired.Reset = true
 		desired.ReplacePolicy = true
 		step.announce(aboutRecords, "add the Keylime agent to the verifier again%s", policySuffix(stored, desired))
+	case p.isNamed && keylimestatus.StillUsesManualPolicy(stored): // the kept policy may be why the host has failed
+		desired.ReplacePolicy = true
+		step.announce(aboutRecords, "attest with Keylime%s once the failure is cleared", policySuffix(stored, desired))
 	case previous.Address != desired.Address:
 		desired.ReplacePolicy = previous.ReplacePolicy
 		desired.Reset = previous.Reset
@@ -186,13 +189,12 @@ func (p *hostPlanner) policyNeedsHost(v visit, stored keylimestate.Record, desir
 	return len(p.steps.In(Attest)) > 0 // a server must be exempt from quarantine first
 }
 
-// needsReset reports whether the host's attestation is stuck until the operator explicitly resets
-// it.
+// needsReset reports whether the attestation of a host that has not failed is stuck until the operator
+// explicitly resets it.
 func needsReset(stored keylimestate.Record) bool {
 	status := stored.Status
 	stuckStates := []keylimestate.State{
-		keylimestate.Failing, keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut,
-		keylimestate.Pending, keylimestate.Unknown,
+		keylimestate.Deleted, keylimestate.Duplicate, keylimestate.GivenUp, keylimestate.TimedOut, keylimestate.Pending, keylimestate.Unknown,
 	}
 	switch {
 	case slices.Contains(stuckStates, status.State):
@@ -206,7 +208,7 @@ func needsReset(stored keylimestate.Record) bool {
 	case status.Push && status.IMA == keylimestate.IMAUnreadable: // a reset makes the agent send its whole log
 		return true
 	}
-	return stored.ProvenViolation() != nil
+	return false
 }
 
 // recordAttestationDrift adds the host to the attested hosts if Keylime attests it with its current

@@ -3,6 +3,7 @@
 package planner
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -40,7 +41,7 @@ func TestAttestationResetConditions(t *testing.T) {
 		{line: `attest = "base"`, state: keylimestate.Attested},
 		{line: `attest = "base"`, state: keylimestate.Attested, options: namedHost},
 		{line: `attest = "base"`, state: keylimestate.Failing},
-		{line: `attest = "base"`, state: keylimestate.Failing, options: namedHost, want: "reset"},
+		{line: `attest = "base"`, state: keylimestate.Failing, options: namedHost},
 		{line: `attest = "base"`, state: keylimestate.Deleted, want: "write"},
 		{line: `attest = "base"`, state: keylimestate.Deleted, options: namedHost, want: "reset"},
 		{line: `attest = "next"`, state: keylimestate.Attested, want: "write"},
@@ -68,6 +69,41 @@ func TestAttestationResetConditions(t *testing.T) {
 		}
 		if got != tc.want {
 			t.Errorf("%s, %s, %+v: got %q, want %q", tc.line, tc.state, tc.options, got, tc.want)
+		}
+	}
+}
+
+func TestNamingHostClearsNoFailure(t *testing.T) {
+	violation := &keylimestate.Violation{Reason: "bad file"}
+	for name, tc := range map[string]struct {
+		status    keylimestate.Status
+		violation *keylimestate.Violation
+		kept      string
+		want      string // the settings that are written
+	}{
+		"failed":                  {status: keylimestate.Status{State: keylimestate.Failing}},
+		"violation, then passing": {status: keylimestate.Status{State: keylimestate.Attested}, violation: violation},
+		"violation, then away":    {status: keylimestate.Status{State: keylimestate.GivenUp}, violation: violation},
+		"failed, then deleted":    {status: keylimestate.Status{State: keylimestate.Deleted, Agent: keylimestate.Agent{Failing: true}}},
+		"failed with a new key":   {status: keylimestate.Status{State: keylimestate.Failing, Cause: keylimestate.CauseNewAK}},
+		"failed a kept policy":    {status: keylimestate.Status{State: keylimestate.Failing}, kept: "omen-kept-1", want: "reset false, replace true"},
+		"away":                    {status: keylimestate.Status{State: keylimestate.GivenUp}, want: "reset true, replace true"},
+		"new key":                 {status: keylimestate.Status{State: keylimestate.Unreachable, Cause: keylimestate.CauseNewAK}, want: "reset true, replace true"},
+	} {
+		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: keylimestate.Record{
+			Settings: &keylimestate.Settings{Policy: "base", Address: "10.0.0.2", Revision: 1},
+			Binding:  &keylimestate.Binding{Managed: true, Revision: 1, ManualPolicies: keylimestate.Policies{Runtime: tc.kept}},
+			Status:   tc.status, Violation: tc.violation,
+		}}})
+		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
+		got := ""
+		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+`attest = "base"`), observed, Options{NamedHosts: []string{"auth"}}).Changes() {
+			if change.Path == "auth/tpm/host/auth/keylime" {
+				got = fmt.Sprintf("reset %v, replace %v", change.Data["reset"], change.Data["replace_policy"])
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
 }
@@ -175,7 +211,11 @@ func TestAttestationSuggestsCommandForEachState(t *testing.T) {
 		want   string
 	}{
 		{attest: true, status: keylimestate.Status{State: keylimestate.Attested}},
-		{attest: true, status: keylimestate.Status{State: keylimestate.Failing}, want: "omen apply auth"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Failing}, want: "omen enable auth"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Failing, Cause: keylimestate.CauseNewAK}, want: "omen enable auth"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.GivenUp, Cause: keylimestate.CauseNewAK}, want: "omen apply auth"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Deleted, Agent: keylimestate.Agent{Failing: true}}, want: "omen enable auth"},
+		{attest: true, status: keylimestate.Status{State: keylimestate.Deleted}, want: "omen apply auth"},
 		{attest: false, status: keylimestate.Status{State: keylimestate.Failing}, want: "keylime_tenant -c update --uuid u"},
 		{attest: false, status: keylimestate.Status{State: keylimestate.Failing, Agent: keylimestate.Agent{Push: true}}, want: "keylime_tenant -c update --uuid u --push-model"},
 		{attest: false, status: keylimestate.Status{State: keylimestate.GivenUp}, want: "keylime_tenant -c update --uuid u"},

@@ -102,19 +102,20 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 }
 
 func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
-	const file = "[host.db]\nverifier = 'db.test'\nregistrar = 'db.test'\ntenant = 'db.test'\n[host.web]\nagent = 'web.test'\nattest = true\n"
+	const file = "[host.db]\nverifier = 'db.test'\nregistrar = 'db.test'\ntenant = 'db.test'\n[host.web]\nagent = 'web.test'\nattest = "
 	violation := keylimestate.Status{Findings: keylimestate.Findings{Violation: true}}
+	pending := keylimestate.Status{State: keylimestate.Pending}
 	for name, tc := range map[string]struct {
-		before, after keylimestate.Status
-		wantStale     bool
+		before, after        keylimestate.Status
+		newPolicy, wantStale bool
 	}{
-		"added":     {after: keylimestate.Status{State: keylimestate.Pending}},
-		"attested":  {before: keylimestate.Status{State: keylimestate.Pending}, after: keylimestate.Status{State: keylimestate.Attested}},
-		"failed":    {after: keylimestate.Status{State: keylimestate.Failing}, wantStale: true},
-		"violation": {after: violation, wantStale: true},
+		"added":     {after: pending},
+		"attested":  {before: pending, after: keylimestate.Status{State: keylimestate.Attested}},
+		"failed":    {before: pending, after: keylimestate.Status{State: keylimestate.Failing}, wantStale: true},
+		"violation": {before: pending, after: violation, wantStale: true},
 
-		"reset clears a known violation":    {before: violation, after: violation},
-		"reset would clear a new violation": {before: keylimestate.Status{State: keylimestate.Pending}, after: violation, wantStale: true},
+		"reset clears a known violation":    {newPolicy: true, before: violation, after: violation},
+		"reset would clear a new violation": {newPolicy: true, before: pending, after: violation, wantStale: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestRun(t)
@@ -125,8 +126,12 @@ func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
 			}
 			report(tc.before)
 			hosts := []string{"web"}
+			attest := "true"
+			if tc.newPolicy {
+				attest = "'next'"
+			}
 			p, _ := Apply(r.Client, Rollout{
-				Fleet: mustParse(t, file), OnlyHosts: hosts, Options: planner.Options{NamedHosts: hosts, NoSSH: true}, OnResult: func(*Result) {},
+				Fleet: mustParse(t, file+attest), OnlyHosts: hosts, Options: planner.Options{NamedHosts: hosts, NoSSH: true}, OnResult: func(*Result) {},
 			})
 			must.OK(t, p.Err())
 			report(tc.after)

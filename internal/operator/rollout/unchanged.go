@@ -9,6 +9,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -20,7 +21,7 @@ import (
 // checkUnchanged returns an error if a step's requests would undo something that the plan has not shown.
 func (a *applier) checkUnchanged(bao *openbao.Client, d *planner.HostDiff, step *planner.Step) error {
 	if step.Resets {
-		return a.checkNoNewViolation(bao, d, step)
+		return a.checkNoNewFailure(bao, d, step)
 	}
 	path := openbao.PolicyPath(attest.HostPolicy(d.Host))
 	writesPolicy := slices.ContainsFunc(step.Requests, func(c openbao.Change) bool { return c.Path == path })
@@ -30,7 +31,7 @@ func (a *applier) checkUnchanged(bao *openbao.Client, d *planner.HostDiff, step 
 	return nil
 }
 
-func (a *applier) checkNoNewViolation(bao *openbao.Client, d *planner.HostDiff, step *planner.Step) error {
+func (a *applier) checkNoNewFailure(bao *openbao.Client, d *planner.HostDiff, step *planner.Step) error {
 	oldName := d.Host
 	if d.PreviousName != "" {
 		oldName = d.PreviousName
@@ -39,18 +40,23 @@ func (a *applier) checkNoNewViolation(bao *openbao.Client, d *planner.HostDiff, 
 	if step.Phase.IsEarly() {
 		name = oldName
 	}
-	current := bao.KeylimeRecord(name).OpenViolation()
+	current := bao.KeylimeRecord(name)
 	if err := bao.Err(); err != nil {
 		return err
 	}
-	if current == nil {
+	if isFailureShown(current, a.confirmedKeylime.Record(oldName)) {
 		return nil
 	}
-	shown := a.confirmedKeylime.Record(oldName).OpenViolation()
-	if shown != nil && current.At.Equal(shown.At) {
-		return nil
+	return errhint.Errorf("review the failure with: "+termsafe.Command("omen", "host", name), "the host has failed attestation after the plan was made, so it was not cleared")
+}
+
+// isFailureShown reports whether the record from which the plan was made has each failure of the current record.
+func isFailureShown(current, shown keylimestate.Record) bool {
+	violation := current.OpenViolation()
+	if violation == nil {
+		return shown.HasFailed() || !current.HasFailed()
 	}
-	return errhint.Errorf("review the violation with: "+termsafe.Command("omen", "host", name), "Keylime has reported a violation after the plan was made, so it was not cleared")
+	return shown.OpenViolation() != nil && violation.At.Equal(shown.OpenViolation().At)
 }
 
 // checkPolicyUnedited accepts the policy that the plan has read, and each policy that the plan writes.

@@ -13,7 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/baostub"
 )
 
-func TestResetClearsOnlyViolationThatPlanHasShown(t *testing.T) {
+func TestResetClearsOnlyFailureThatPlanHasShown(t *testing.T) {
 	const allowed, refused = "<nil>", "it was not cleared"
 	fleetWith := func(violation *keylimestate.Violation) *keylimestate.Fleet {
 		return &keylimestate.Fleet{Hosts: []keylimestate.Host{{Name: "web", Record: keylimestate.Record{Violation: violation}}}}
@@ -21,19 +21,24 @@ func TestResetClearsOnlyViolationThatPlanHasShown(t *testing.T) {
 	healthy := fleetWith(nil)
 	violated := fleetWith(&keylimestate.Violation{At: time.Unix(1000, 0)})
 	violatedAgain := fleetWith(&keylimestate.Violation{At: time.Unix(2000, 0)})
+	failed := fleetWith(nil)
+	failed.Hosts[0].Status.State = keylimestate.Failing
 	for name, tc := range map[string]struct {
 		shown    *keylimestate.Fleet
 		response any
 		want     string
 	}{
-		"no violation":      {healthy, healthy, allowed},
-		"no record":         {new(keylimestate.Fleet), keylimestate.Fleet{Hosts: []keylimestate.Host{}}, allowed},
-		"shown violation":   {violated, violated, allowed},
-		"cleared meanwhile": {violated, healthy, allowed},
-		"first violation":   {healthy, violated, refused},
-		"later violation":   {violated, violatedAgain, refused},
-		"unreadable page":   {healthy, baostub.Broken(), "storage failed"},
-		"missing page":      {healthy, nil, "returned no data"},
+		"no violation":              {healthy, healthy, allowed},
+		"no record":                 {new(keylimestate.Fleet), keylimestate.Fleet{Hosts: []keylimestate.Host{}}, allowed},
+		"shown violation":           {violated, violated, allowed},
+		"cleared meanwhile":         {violated, healthy, allowed},
+		"first violation":           {healthy, violated, refused},
+		"later violation":           {violated, violatedAgain, refused},
+		"shown failure":             {failed, failed, allowed},
+		"first failure":             {healthy, failed, refused},
+		"violation after a failure": {failed, violated, refused},
+		"unreadable page":           {healthy, baostub.Broken(), "storage failed"},
+		"missing page":              {healthy, nil, "returned no data"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestRun(t)

@@ -21,7 +21,7 @@ import (
 func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline time.Time, skipHosts []string) (_ *planner.Diff, outOfSync []string) {
 	r.Options.NoSSH = true
 	r.Options.AfterApply = true
-	r.Options.NamedHosts = nil // otherwise a failed attestation would appear as another planned reset
+	r.Options.NamedHosts = nil // otherwise a pending attestation would appear as another planned reset
 	for {
 		start := time.Now()
 		if diff == nil {

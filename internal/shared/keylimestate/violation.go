@@ -27,3 +27,9 @@ func (r Record) OpenViolation() *Violation {
 	}
 	return r.ProvenViolation()
 }
+
+// HasFailed reports whether the host has a violation or has failed attestation, even if the verifier's record
+// of the failure is gone. Only a reset clears either.
+func (r Record) HasFailed() bool {
+	return r.Status.State == Failing || r.Status.Failing || r.ProvenViolation() != nil
+}

@@ -56,7 +56,7 @@ func ResumeAttestation(ctx context.Context, env *Env) (string, error) {
 	if err := env.rebootAuthHost(ctx); err != nil {
 		return "", err
 	}
-	output, err := env.runAsOperator(ctx, 0, "omen apply auth --yes")
+	output, err := env.runAsOperator(ctx, 0, "omen enable auth --yes")
 	if err != nil {
 		return "", err
 	}
