@@ -35,7 +35,7 @@ type joinCommand struct {
 	Prune       bool     `help:"With --settings, remove the settings that only an earlier file had."`
 	Remove      []string `placeholder:"PROFILE" help:"Remove this service's certificate and settings, unless the service is running. Can be repeated."`
 	Renew       []string `placeholder:"CERTIFICATE" help:"Also renew this certificate, as part of the change that is rolled back on failure. Can be repeated."`
-	Force       bool     `help:"Overwrite settings that were edited by hand, allow a move to another namespace, and remove a certificate whose service runs but does not present it."`
+	Force       bool     `help:"Overwrite settings that were edited by hand, allow a move to another fleet, and remove a certificate whose service runs but does not present it."`
 	KeepStopped bool     `help:"On a host that has joined, do not start a stopped omen-agent.service."`
 
 	TrustRoot []joindoc.Fingerprint `placeholder:"SHA256" help:"Trust this retired root or listener CA again, for example after OpenBao was restored from a snapshot."`

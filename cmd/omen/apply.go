@@ -52,8 +52,7 @@ the command line gets the package even if it has a newer version.
 If an AMD or Intel TPM stores no endorsement key (EK) certificate, omen offers to download it from the
 vendor. It shows the address in a second plan, which --yes also confirms.
 
-If a host belongs to the fleet of another OpenBao, omen names that fleet in a second plan, and asks before
-it moves the host. --yes also confirms the move.`
+omen refuses a host that belongs to another OpenBao or namespace. To move it, name the host and add --force.`
 }
 
 // Run changes OpenBao and the hosts to match the fleet file, and then reports any remaining drift.
@@ -104,9 +103,6 @@ func (c *applyCommand) Run(s *session) error {
 	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	err = plan.Execute()
-	if errors.As(err, new(*rollout.MoveNeededError)) && !openbao.IsUnreachable(err) {
-		err = c.offerMoves(s, bao, r, output)
-	}
 	if errors.As(err, new(*rollout.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)
 	}
@@ -140,7 +136,6 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()
 	r.OnlyHosts = c.Hosts
-	r.Moves = map[string]string{}
 	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait, OnSiteFile: s.printHostNote}
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {

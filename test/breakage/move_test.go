@@ -65,22 +65,30 @@ func TestFleetTakesHostBackFromOtherOpenBao(t *testing.T) {
 	e.startStaging()
 
 	joinCommand := strings.TrimSpace(e.mustRun(inStaging + "omen join-command nginx 2>/dev/null"))
-	if waiting := e.runOnWeb(joinCommand + " --no-wait"); waiting.Code != 9 || !strings.Contains(waiting.Stderr, production) {
-		t.Errorf("the join command does not warn before it waits: %+v", waiting)
+	const listRecords = "{ omen hosts --json; omen pending --json; bao policy list; bao list pki_int/roles || true; } 2>&1"
+	before := e.mustRun(inStaging + listRecords)
+	if refused := e.runOnWeb(joinCommand + " --no-wait"); refused.Code != 1 || !strings.Contains(refused.Stderr, "belongs to "+production) {
+		t.Errorf("the join command does not refuse: %+v", refused)
 	}
-	e.expect(inStaging+`printf 'y\nn\n' | script -qec 'stty cols 500; omen apply' /dev/null`, 1, production, "Move?", "was not confirmed")
+	for _, args := range []string{"", "web", "--force"} {
+		e.expect(inStaging+"omen apply --yes "+args, 1, "refusing to move the host, which belongs to "+production)
+	}
+	if after := e.mustRun(inStaging + listRecords); after != before {
+		t.Errorf("the refusals have changed staging from\n%s\nto\n%s", before, after)
+	}
 	e.wantRenewal()
 
-	e.expect(inStaging+"omen apply", 0, "it belongs to "+production)
+	e.expect(inStaging+"omen apply web --force", 0, production+" may still list this host")
 	e.mustRun(inStaging + "omen ca --pem >../staging-roots.pem")
 	must.OK(t, e.renew("staging-roots.pem"))
 
-	refusal := e.expect("omen apply web", 1, "which this host has retired", "now belongs to "+staging)
+	e.expect("omen apply web", 1, "refusing to move the host, which belongs to "+staging)
+	refusal := e.expect("omen apply web --force", 1, "which this host has retired", "now belongs to "+staging)
 	flags := regexp.MustCompile(`( --trust-root [0-9a-f]{64})+`).FindString(refusal)
-	e.expect("omen apply web"+flags, 0, "it belongs to "+staging)
+	e.expect("omen apply web --force"+flags, 0, staging+" may still list this host")
 	e.mustRun(inStaging + "omen remove --yes --revoke web")
 	e.wantRenewal()
 	if output := e.mustRun("omen apply web"); strings.Contains(output, "belongs to") {
-		t.Errorf("apply asks about a host of its own fleet:\n%s", output)
+		t.Errorf("apply refuses a host of its own fleet:\n%s", output)
 	}
 }

@@ -149,7 +149,6 @@ func (j *Join) requestAdmission(ctx context.Context) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	j.warnAboutMove(h, plan.document)
 	return nil, j.obtainAdmission(ctx, plan)
 }
 

@@ -6,17 +6,31 @@ import (
 	"slices"
 
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
-// warnAboutMove warns if the join would take this host from the fleet of another OpenBao. It does not refuse,
-// because that is also how a host joins an OpenBao that was rebuilt at a new address.
-func (j *Join) warnAboutMove(h *hostState, next *joindoc.Document) {
-	history, err := h.readRootHistory()
-	if err != nil || !history.isOtherServer(next) { // makePlan has reported the error if it matters
-		return
+// checkMove refuses to move a joined host to another OpenBao or namespace without j.Force. The host would get
+// another fleet's roots and certificates, which the clients of its present fleet may refuse.
+func (j *Join) checkMove(h *hostState, next *joindoc.Document) error {
+	if h.stage != stageJoined || j.Force {
+		return nil
 	}
-	j.Log.Warn("this join moves the host to another OpenBao, whose certificates the clients of its present fleet may refuse",
-		"from", history.document.DescribeFleet(), "to", next.DescribeFleet())
+	// makePlan has replaced a damaged document only if agent.toml is for the same fleet.
+	current, err := joindoc.Parse(h.document)
+	if err != nil {
+		return err
+	}
+	history := rootHistory{document: current}
+	if history.isOtherServer(next) { // only then do the CA files matter, which the join may be about to repair
+		if history, err = h.readRootHistory(); err != nil {
+			return err
+		}
+	}
+	if !history.isOtherFleet(next) {
+		return nil
+	}
+	return errhint.Errorf(`use the join command of this host's own fleet. Only if you mean to move this host to the other fleet, add --force to the join command or to "omen apply HOST"`,
+		"this host belongs to %s, but the join command is for %s", current.DescribeFleet(), next.DescribeFleet())
 }
 
 // isOtherServer reports whether the host has joined a different OpenBao from that of next. A host follows a CA

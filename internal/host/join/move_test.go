@@ -3,7 +3,6 @@
 package join
 
 import (
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -20,14 +19,14 @@ func newStagingPlan(t *testing.T, roots, listenerCAs string) *plan {
 	return p
 }
 
-func TestJoinWarnsOfMoveOnlyToOtherOpenBao(t *testing.T) {
+func TestJoinedHostMovesToOtherOpenBaoOnlyWithForce(t *testing.T) {
 	a, b := newRootPEM(t, "A"), newRootPEM(t, "B")
 	for name, tc := range map[string]struct {
-		offered     *plan
-		rotatedTo   string
-		wantWarning bool
+		offered   *plan
+		rotatedTo string
+		isMove    bool
 	}{
-		"other OpenBao":          {offered: newStagingPlan(t, b, a), wantWarning: true},
+		"other OpenBao":          {offered: newStagingPlan(t, b, a), isMove: true},
 		"renamed":                {offered: newStagingPlan(t, a, a)},
 		"renamed after rotation": {offered: newStagingPlan(t, b, a), rotatedTo: b},
 		"rebuilt":                {offered: newPlan(t, b, b)},
@@ -36,13 +35,15 @@ func TestJoinWarnsOfMoveOnlyToOtherOpenBao(t *testing.T) {
 		if tc.rotatedTo != "" {
 			writeFile(t, h.joinFile(pkiRootName), tc.rotatedTo)
 		}
-		var log strings.Builder
 		j := h.newJoin(tc.offered)
-		j.Log = slog.New(slog.NewTextHandler(&log, nil))
-		j.warnAboutMove(h, must.Get(j.makePlan(t.Context(), h))(t).document)
-		if strings.Contains(log.String(), `from="the fleet at https://bao.example.test:8200"`) != tc.wantWarning {
-			t.Errorf("%s: logged %q", name, &log)
+		_, err := j.makePlan(t.Context(), h)
+		if tc.isMove {
+			wantError(t, err, "belongs to the fleet at https://bao.example.test:8200, but")
+		} else if err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
+		j.Force = true
+		must.Get(j.makePlan(t.Context(), h))(t)
 	}
 }
 
@@ -55,6 +56,7 @@ func TestRetiredRootHintTakesHostBackFromOtherFleet(t *testing.T) {
 	h.storeDocument(t, staging)
 
 	j := h.newJoin(first)
+	j.Force = true
 	_, err := j.makePlan(t.Context(), h)
 	wantError(t, err, "has retired")
 	hint := errhint.Of(err)

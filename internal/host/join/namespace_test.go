@@ -17,7 +17,7 @@ func TestJoinedHostChangesNamespaceOnlyWithForce(t *testing.T) {
 	next.Namespace = "production"
 	j := h.newJoin(&plan{rawDocument: must.Get(next.Encode())(t)})
 	_, err := j.makePlan(t.Context(), h)
-	wantError(t, err, `is for the namespace "production"`)
+	wantError(t, err, `in the namespace "production"`)
 
 	j.Force = true
 	must.Get(j.makePlan(t.Context(), h))(t)

@@ -78,7 +78,7 @@ func (j *Join) makePlan(ctx context.Context, h *hostState) (*plan, error) {
 	if err := j.replaceDamagedDocument(h, document, rawDocument); err != nil {
 		return nil, err
 	}
-	if err := j.checkNamespace(h, document); err != nil {
+	if err := j.checkMove(h, document); err != nil {
 		return nil, err
 	}
 	if err := j.checkTrustArgument(document); err != nil {

@@ -51,7 +51,7 @@ type Action int
 // Values of [Action].
 const (
 	NoAction        Action = iota
-	PrepareMachine         // check the namespace, install [HostDiff.Upgrade], and check the TPM
+	PrepareMachine         // check the fleet, install [HostDiff.Upgrade], and check the TPM
 	RecordLoginKey         // make the host create its login key, and then require that key
 	Join                   // run the join command, which also renews [HostDiff.Renewals]
 	Renew                  // renew [HostDiff.Renewals]

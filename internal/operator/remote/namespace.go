@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/util/lists"
 )
 
-// ForceFlag is the flag of the join command that allows a move to another namespace.
+// ForceFlag is the flag of the join command that allows a move to another fleet.
 const ForceFlag = "--force"
 
 // JoinedDocument returns the join document with which a host has joined, or nothing if it has not joined.

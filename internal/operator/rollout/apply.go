@@ -52,9 +52,6 @@ type Rollout struct {
 	// Downloads maps a host name to the URL of the EK certificate that the operator has agreed to
 	// download for that host.
 	Downloads map[string]string
-	// Moves maps a host name to the fleet from which the operator has agreed to take that host. The values
-	// come from [MoveNeededError].
-	Moves map[string]string
 
 	// Immediate is true if the caller executes the plan without waiting for a confirmation. The PKI roles of
 	// hosts outside OnlyHosts are then read only for the plan, and not again under the lock.

@@ -17,7 +17,6 @@ import (
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/planner"
-	"funlab.casa/omen/internal/util/lists"
 )
 
 const maxParallelHosts = 8
@@ -105,13 +104,13 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*planner.HostDi
 // maxIdleConnections limits the ssh processes that wait for a second plan.
 const maxIdleConnections = 64
 
-// disconnect closes the connection to a host that is done. A host that needs its EK certificate or the
-// confirmation of a move continues in a second plan, so the caller of [Apply] disconnects it.
+// disconnect closes the connection to a host that is done. A host that needs its EK certificate continues in
+// a second plan, so the caller of [Apply] disconnects it.
 func (a *applier) disconnect(ctx context.Context, d *planner.HostDiff, r *Result) {
 	if d.SSH == "" {
 		return
 	}
-	continues := errors.As(r.Err, new(*DownloadNeededError)) || needsMove(r.Err)
+	continues := errors.As(r.Err, new(*DownloadNeededError))
 	if continues && a.idleConnections.Add(1) <= maxIdleConnections {
 		return
 	}
@@ -149,7 +148,6 @@ func (a *applier) applyHost(bao *openbao.Client, d *planner.HostDiff, r *Result)
 		return nil
 	}
 	if err := a.checkKeylimeServers(h, d); err != nil {
-		r.waitsFor = lists.Filter(a.unchangedHosts, a.isKeylimeServer)
 		a.tryLoginKey(bao, d, r)
 		return err
 	}

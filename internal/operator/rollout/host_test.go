@@ -168,7 +168,6 @@ func TestHostIsDisconnectedOnceItIsDone(t *testing.T) {
 		"success":        {want: true},
 		"failure":        {err: errors.New("failed"), want: true},
 		"download":       {err: new(DownloadNeededError)},
-		"move":           {err: new(MoveNeededError)},
 		"many downloads": {err: new(DownloadNeededError), waiting: maxIdleConnections, want: true},
 	} {
 		r := newTestRun(t)

@@ -10,45 +10,53 @@ import (
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
+	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// MoveNeededError means that a host belongs to the fleet of another OpenBao, and that this fleet is not in
-// [Rollout.Moves]. The host has not been changed.
-type MoveNeededError struct {
-	From string // description of the host's present fleet
-}
+// errOtherFleet means that a host has joined another OpenBao or another namespace, and has not been changed.
+var errOtherFleet = errors.New("refusing to move the host")
 
-// Error returns a message that names the host's present fleet.
-func (e *MoveNeededError) Error() string {
-	return "it belongs to " + e.From + ", and its move to this OpenBao was not confirmed"
-}
-
-// checkFleet returns an error if a machine belongs to another fleet, and the operator has not agreed to move it.
+// checkFleet refuses a machine that belongs to another fleet, unless the operator has named the host and given
+// --force. For such a move, it adds the flag that omen-agent requires to d.JoinFlags.
 func (a *applier) checkFleet(ctx context.Context, h *fleet.Host, d *planner.HostDiff, r *Result) error {
 	text, err := a.Runner.JoinedDocument(ctx, h)
 	if err != nil || len(text) == 0 {
 		return err
 	}
-	if err := a.checkNamespace(h, d, r, text); err != nil {
-		return err
-	}
+	var joined joindoc.Document
+	isDamaged := json.Unmarshal(text, &joined) != nil
+	mayMove := a.Options.Force && slices.Contains(a.Options.NamedHosts, h.Name)
 	from := a.otherFleet(text)
-	if from == "" {
+	switch {
+	case isDamaged && !d.New: // the join repairs the document only if agent.toml matches this fleet
+		return nil
+	case isDamaged:
+		from = "an unknown fleet (its join document is damaged)"
+	case from == "" && !joindoc.SameNamespace(joined.Namespace, a.observed.Namespace):
+		from = "the fleet in " + joindoc.DescribeNamespace(joined.Namespace)
+	case from == "":
+		// A host that has missed both a new address and a new root cannot tell that this is its own fleet.
+		if mayMove && !joindoc.SameServer(&joined, &a.observed.Document) {
+			d.JoinFlags = lists.Union(d.JoinFlags, remote.ForceFlag)
+		}
 		return nil
 	}
-	if a.Moves[h.Name] != from {
-		return errhint.Errorf("if the host should stay there, remove it from this fleet file. To move it, run the same command again and confirm the move",
-			"%w", &MoveNeededError{From: from})
+	if !mayMove {
+		move := termsafe.Command("omen", "apply", h.Name, "--force", "--file", a.Fleet.File)
+		return errhint.Errorf("if the host should stay there, remove it from this fleet file, or correct server and namespace in the file. "+
+			"Only if you mean to move "+h.Name+" to this fleet, run: "+move, "%w, which belongs to %s", errOtherFleet, from)
 	}
+	d.JoinFlags = lists.Union(d.JoinFlags, remote.ForceFlag)
 	r.Notes = append(r.Notes, from+" may still list this host")
 	return nil
 }
 
-// otherFleet describes the fleet of a host's join document if that fleet has another OpenBao. Otherwise it
-// returns "". It leaves a damaged document to checkNamespace.
+// otherFleet describes the fleet of a host's join document if that fleet has another OpenBao. Otherwise, and
+// for a damaged document, it returns "".
 func (a *applier) otherFleet(text []byte) string {
 	var joined joindoc.Document
 	if json.Unmarshal(text, &joined) != nil || len(joined.Addresses) == 0 {
@@ -62,18 +70,4 @@ func (a *applier) otherFleet(text []byte) string {
 		return ""
 	}
 	return joined.DescribeFleet()
-}
-
-func needsMove(err error) bool { return errors.As(err, new(*MoveNeededError)) }
-
-// WithWaitingHosts returns hosts, and the hosts that were skipped only because those hosts were not updated.
-// A second plan must include the skipped hosts to finish the work of the first.
-func WithWaitingHosts(hosts []string, results []*Result) []string {
-	all := slices.Clone(hosts)
-	for _, r := range results { // a host's result follows those of the hosts that it waits for
-		if len(r.waitsFor) > 0 && len(lists.Subtract(r.waitsFor, all...)) == 0 {
-			all = append(all, r.Host)
-		}
-	}
-	return all
 }

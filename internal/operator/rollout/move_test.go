@@ -4,7 +4,6 @@ package rollout
 
 import (
 	"encoding/json"
-	"slices"
 	"testing"
 
 	"funlab.casa/omen/internal/operator/planner"
@@ -28,28 +27,22 @@ func joinProduction(t *testing.T) (change func(*testRun), production *joindoc.Do
 	}, production
 }
 
-func TestApplyHostMovesToOtherOpenBaoOnlyIfConfirmed(t *testing.T) {
-	const asks = "it belongs to " + productionFleet
+func TestApplyHostMovesToOtherOpenBaoOnlyIfNamedAndForced(t *testing.T) {
+	const refused = "refusing to move the host, which belongs to " + productionFleet
 	inProduction, production := joinProduction(t)
-	confirm := func(host, from string) func(*testRun) {
-		return func(r *testRun) { r.applier.Moves = map[string]string{host: from} }
+	force := func(host string) func(*testRun) {
+		return func(r *testRun) { r.applier.Options = planner.Options{Force: true, NamedHosts: []string{host}} }
 	}
 	hostCases{
-		"not confirmed":           {want: asks, unwanted: "["},
-		"nothing is granted":      {want: asks, unwanted: "PUT"},
-		"confirmed":               {change: confirm("web", productionFleet), want: "[join]"},
-		"another host confirmed":  {change: confirm("db", productionFleet), want: asks, unwanted: "["},
-		"another fleet confirmed": {change: confirm("web", "the fleet at https://trial.test"), want: asks, unwanted: "["},
-		"named and forced": {change: func(r *testRun) {
-			nameHost(r)
-			r.applier.Options.Force = true
-		}, want: asks, unwanted: "["},
-		"upgrade": {change: func(r *testRun) { r.diff.Upgrade = new(planner.Upgrade) }, want: asks, unwanted: "["},
-		"renewal": {change: func(r *testRun) { r.replaceJoin(planner.Renew) }, want: asks, unwanted: "PUT"},
-		"other namespace": {change: func(r *testRun) {
-			confirm("web", productionFleet)(r)
-			r.applier.observed.Namespace = "staging"
-		}, want: "refusing to move", unwanted: "["},
+		"neither":            {want: refused, unwanted: "["},
+		"nothing is granted": {want: refused, unwanted: "PUT"},
+		"new host":           {change: func(r *testRun) { r.diff.New = true }, want: refused, unwanted: "PUT"},
+		"only named":         {change: nameHost, want: refused, unwanted: "["},
+		"only forced":        {change: func(r *testRun) { r.applier.Options.Force = true }, want: refused, unwanted: "["},
+		"another host named": {change: force("db"), want: refused, unwanted: "["},
+		"named and forced":   {change: force("web"), want: "[join --force]"},
+		"upgrade":            {change: func(r *testRun) { r.diff.Upgrade = new(planner.Upgrade) }, want: refused, unwanted: "["},
+		"renewal":            {change: func(r *testRun) { r.replaceJoin(planner.Renew) }, want: refused, unwanted: "PUT"},
 		"login key of a waiting host": {change: func(r *testRun) {
 			r.add(&planner.Step{Phase: planner.Prepare, Action: planner.RecordLoginKey})
 			r.applier.failedServer = "server"
@@ -62,38 +55,9 @@ func TestApplyHostMovesToOtherOpenBaoOnlyIfConfirmed(t *testing.T) {
 		"rebuilt at that address": {change: func(r *testRun) {
 			r.applier.observed.Addresses = []string{"https://new.test", "https://Production.test:443"}
 		}, want: "[join]"},
+		"missed the rotation": {change: func(r *testRun) {
+			r.applier.observed.KnownRoots = planner.RootDigests(production)
+			force("web")(r)
+		}, want: "[join --force]"},
 	}.run(t, inProduction)
-}
-
-func TestSecondPlanIncludesHostsThatWaitOnlyForMovedHosts(t *testing.T) {
-	inProduction, _ := joinProduction(t)
-	r := newTestRun(t)
-	inProduction(r)
-	r.applier.Fleet = mustParse(t, `[host.server]
-registrar = "server.test"
-[host.node]
-agent = "node.test"
-[host.old]
-nginx = "old.test"
-[host.other]
-nginx = "other.test"
-[host.broken]
-nginx = "broken.test"
-`)
-	steps := r.diff.Steps
-	r.all.Hosts = []*planner.HostDiff{
-		{Host: "server", Steps: steps},
-		{Host: "node", Steps: steps},
-		{Host: "old", Steps: steps, Handovers: []planner.Handover{{To: "node"}}},
-		{Host: "other", Steps: steps, Handovers: []planner.Handover{{To: "server"}, {To: "broken"}}},
-		{Host: "broken", Steps: steps},
-	}
-	var results []*Result
-	r.applier.OnResult = func(result *Result) { results = append(results, result) }
-	if err := r.applier.runPhases(r.Client, r.all); !needsMove(err) {
-		t.Fatalf("got the error %v", err)
-	}
-	if got := WithWaitingHosts([]string{"server"}, results); !slices.Equal(got, []string{"server", "node", "old"}) {
-		t.Errorf("got %v", got)
-	}
 }

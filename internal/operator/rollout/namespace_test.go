@@ -15,7 +15,7 @@ func (r *testRun) JoinedDocument(context.Context, *fleet.Host) ([]byte, error) {
 }
 
 func TestApplyHostMovesNamespaceOnlyIfNamedAndForced(t *testing.T) {
-	const refused = `from the namespace "staging" to the root namespace`
+	const refused = `refusing to move the host, which belongs to the fleet in the namespace "staging"`
 	inStaging := func(r *testRun) { r.joinedDocument = `{"namespace": "staging"}` }
 	force := func(r *testRun) { r.applier.Options.Force = true }
 	isNew := func(r *testRun) { r.diff.New = true }
@@ -37,7 +37,7 @@ func TestApplyHostMovesNamespaceOnlyIfNamedAndForced(t *testing.T) {
 		"move back":           {want: "[join --force]"},
 	}.run(t, inStaging, nameHost, force)
 	hostCases{
-		"damaged document of a new host":       {change: isNew, want: "unknown namespace", unwanted: "PUT"},
+		"damaged document of a new host":       {change: isNew, want: "unknown fleet", unwanted: "PUT"},
 		"damaged document of an enrolled host": {want: "[join]"},
 	}.run(t, func(r *testRun) { r.joinedDocument = "{" })
 }

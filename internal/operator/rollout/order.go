@@ -68,7 +68,6 @@ func (a *applier) holdBack(d *planner.HostDiff, r *Result) bool {
 	for _, handover := range d.Handovers {
 		if slices.Contains(a.unchangedHosts, handover.To) {
 			r.HeldBack = true
-			r.waitsFor = append(r.waitsFor, handover.To)
 			r.Notes = append(r.Notes, fmt.Sprintf("not changed, because %s was not updated. It keeps serving %s until %s, unless it renews early",
 				handover.To, handover.Name, termsafe.Time(handover.Until)))
 		}

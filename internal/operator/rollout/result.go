@@ -42,7 +42,6 @@ type Result struct {
 	// updated. A step is unfinished if it has failed, and may have had an effect.
 	Done, Unfinished, NotDone []string `json:"-"`
 
-	waitsFor []string // hosts that were not updated, and for which this host was skipped
 	attempts map[*planner.Step]attempt
 	identity *remote.Identity // nil if the machine's TPM was not queried
 }

@@ -33,7 +33,7 @@ func (a *applier) runLateSteps(bao *openbao.Client, d *planner.HostDiff, r *Resu
 		case errors.Is(err, remote.ErrManualJoin) && !d.SSHRequired:
 			r.SSHError = err.Error()
 			r.SSHCause = err
-		case d.RunsJoin(), errors.Is(err, errOtherNamespace), needsMove(err):
+		case d.RunsJoin(), errors.Is(err, errOtherFleet):
 			return err
 		case d.Steps.Has(planner.RecordLoginKey): // the host must gain nothing that is meant only for root
 			return err
