@@ -65,7 +65,7 @@ func TestRestrictionHidesItsConsequences(t *testing.T) {
 	f.web.Report.Secrets[0].State = report.SecretAbsent
 	f.raise("expiry", "critical")
 	r := Assess(f.Snapshot, f.file)
-	if len(r.Findings) != 1 || !strings.HasPrefix(r.Findings[0].Message, "Restricted: ") || !strings.Contains(r.Findings[0].Hint, "omen apply web") {
+	if len(r.Findings) != 1 || !strings.HasPrefix(r.Findings[0].Message, "Restricted: ") || !strings.Contains(r.Findings[0].Hint, "omen enable web") {
 		t.Errorf("%q", describe(r))
 	}
 }

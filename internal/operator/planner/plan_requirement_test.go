@@ -90,10 +90,10 @@ func TestPlanWarnsAboutRequirement(t *testing.T) {
 	}
 }
 
-func TestOnlyNamingHostClearsEarlierViolation(t *testing.T) {
+func TestApplyKeepsEarlierViolation(t *testing.T) {
 	planCases{
 		"not named": {lines: attestedLines + serverHostLines, want: "bao", unwanted: "host/a/keylime "},
-		"named":     {lines: attestedLines + serverHostLines, change: withHostNamed, want: "reset=true"},
+		"named":     {lines: attestedLines + serverHostLines, change: withHostNamed, want: "bao", unwanted: "host/a/keylime "},
 	}.run(t, withAttestedHost, withKeylimeRecord(func(r *keylimestate.Record) { r.Violation = new(keylimestate.Violation) }))
 }
 
