@@ -14,7 +14,6 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
-	"funlab.casa/omen/internal/util/termwrap"
 )
 
 type runtimePolicyCommand struct {
@@ -37,7 +36,7 @@ type createPolicyCommand struct {
 	runtimePolicyArgs `embed:""`
 	Sources           []string `arg:"" sep:"none" placeholder:"SOURCE" help:"A .deb file, an .rpm file, a list in sha256sum format (- for standard input), or a directory with the root file system of an image."`
 	Replace           bool     `help:"Discard an existing policy with this name. Hosts that still run versions which the sources lack fail attestation after their next reboot or outage."`
-	Yes               bool     `short:"y" help:"With --replace in a terminal, do not ask for confirmation."`
+	Yes               bool     `short:"y" help:"With --replace, do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen runtime-policy create --help".
@@ -67,9 +66,7 @@ func (c *createPolicyCommand) create(s *session) (runtimepolicy.Result, error) {
 	}
 	return runtimepolicy.Replace(s.ctx, c.Name, c.inputs(c.Sources), func(warnings []string) error {
 		printEach(s.stderr, "warning: %s\n", warnings)
-		// Scripts need no --yes, because released versions did not ask.
-		isScript := !s.isInteractive() || termwrap.Width(s.stderr) == 0 || s.cli.Output == "json"
-		return s.confirm(c.Yes || isScript, "Replace the policy?")
+		return s.confirm(c.Yes, "Replace the policy?")
 	})
 }
 

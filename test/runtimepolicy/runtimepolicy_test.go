@@ -93,13 +93,16 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(0, timerEnvironment+"echo >state/public/InRelease; POLICY=base bash omen-updates.sh", "added 0 digests")
 	expect(0, `field() { date +%s -d "$(sed -n "s/^$1: //p" state/public/InRelease)"; }; echo valid for $(($(field Valid-Until) - $(field Date))) s`, "valid for 604800 s")
 
-	t.Log("in a terminal, a replacement needs consent")
+	t.Log("a replacement needs consent")
+	for _, flags := range []string{"", "--json"} {
+		expect(2, "omen runtime-policy create --replace piped image "+flags, "it lacks 1 digest", "use --yes")
+	}
 	const replaceInTerminal = " | script -qec 'omen runtime-policy create --replace piped image' /dev/null"
 	expect(1, "echo n"+replaceInTerminal, "it lacks 1 digest", "Replace the policy?")
 	expect(0, "echo y"+replaceInTerminal, "it lacks 1 digest", "Created")
 	expect(0, "echo n"+replaceInTerminal, "Created") // drops nothing
 
-	expect(0, guideCommands(t, "docs/keylime.md#remove-old-versions"), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "stay attested for now", "still run the old versions")
+	expect(0, strings.Replace(guideCommands(t, "docs/keylime.md#remove-old-versions"), "--replace", "--replace --yes", 1), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "stay attested for now", "still run the old versions")
 }
 
 // guideCommands returns the commands in a section of the manual, with paths that the test can write to.
