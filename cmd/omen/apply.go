@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/operator/tenanthost"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
@@ -32,6 +33,7 @@ type applyCommand struct {
 	fleetFlags `embed:""`
 	Hosts      []string     `arg:"" optional:"" placeholder:"HOST" help:"Apply only to these hosts, and check them over SSH even if nothing has changed, for example after a reinstall. This also starts a stopped omen-agent, renews the certificate of a failed service, and accepts a new login key. Default: all hosts."`
 	Package    []string     `type:"existingfile" sep:"none" placeholder:"FILE" help:"Install this omen-agent package (.deb or .rpm) on hosts that have an older version or none. Repeat it for each architecture."`
+	SkipPolicy bool         `help:"With --package, install it without adding it to the hosts' Keylime runtime policies. A host fails attestation if its policy lacks the package."`
 	Wait       durationFlag `placeholder:"DURATION" help:"Afterwards, wait up to this long (such as 10m) for all hosts to report the new configuration, and for Keylime to attest the hosts with an attest setting. Exit with code 10 on timeout, or for a quarantined host."`
 	Without    []string     `placeholder:"HOST" help:"With --wait, do not wait for this host. Can be repeated."`
 	Yes        bool         `short:"y" help:"Do not ask for confirmation."`
@@ -47,7 +49,9 @@ There it joins, renews and upgrades as needed. The host must be in known_hosts, 
 ask for a password. To check, run "ssh root@HOST true". The local machine needs no SSH.
 
 With --package, omen upgrades one host first, and stops if a host fails its checks. A host that you name on
-the command line gets the package even if it has a newer version.
+the command line gets the package even if it has a newer version. If a host has a Keylime runtime policy, omen
+first adds the package to it on the tenant's host, and waits until the verifier uses it. If that fails, the
+host does not get the package.
 
 If an AMD or Intel TPM stores no endorsement key (EK) certificate, omen offers to download it from the
 vendor. It shows the address in a second plan, which --yes also confirms.
@@ -93,10 +97,6 @@ func (c *applyCommand) Run(s *session) error {
 	if err := termcolor.PrintJSONOrTable(s.stderr, false, diff, printPlanToConfirm); err != nil {
 		return err
 	}
-	for _, warning := range diff.PackageWarnings(c.Package) {
-		termsafe.Fprintf(s.stderr, "warning: %s\n  %s\n", warning.Problem(), warning.Command)
-		output.Warnings = append(output.Warnings, warning.Problem()+" "+warning.Command)
-	}
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
@@ -136,7 +136,11 @@ func (c *applyCommand) buildRollout(s *session) (r rollout.Rollout, err error) {
 	packages, err := remote.ReadPackages(s.ctx, c.Package)
 	r.Options = c.options()
 	r.OnlyHosts = c.Hosts
-	r.Runner = &remote.Client{Packages: packages, OnWait: s.printWait, OnSiteFile: s.printHostNote}
+	client := &remote.Client{Packages: packages, OnWait: s.printWait, OnSiteFile: s.printHostNote}
+	r.Runner = client
+	r.Policies = &tenanthost.Policies{Fleet: r.Fleet, Runner: client}
+	r.Options.AllowPackage = len(packages) > 0 && !c.SkipPolicy
+	r.Options.ListsPath = tenanthost.Lookup(s.ctx, r.Fleet)
 	r.Options.NamedHosts = c.Hosts
 	if len(packages) > 0 {
 		r.HasPackages = true

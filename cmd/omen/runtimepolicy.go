@@ -85,7 +85,8 @@ type addToPolicyCommand struct {
 // Help returns the long description for "omen runtime-policy add --help".
 func (*addToPolicyCommand) Help() string {
 	return `Merges the programs in the sources into a policy in Keylime's verifier. Do this before any host installs
-them. Earlier versions stay allowed, attestation continues, and no failed attestation is cleared.
+them. Earlier versions stay allowed, attestation continues, and no failed attestation is cleared. The
+command waits until the verifier uses the new policy, which takes up to twice its quote_interval.
 
 Run it on the tenant's host, because it needs keylime-policy and the tenant's certificate. It also needs
 dpkg-deb or rpm. It does not check the signatures of packages, so never take them from an attested host.`
@@ -96,13 +97,13 @@ func (c *addToPolicyCommand) Run(s *session) error {
 	if len(c.Sources)+len(c.Exclude)+len(c.IMAKey) == 0 {
 		return fmt.Errorf("%w: expected a source, --exclude or --ima-key", errUsage)
 	}
-	result, err := runtimepolicy.Add(s.ctx, c.Name, c.inputs(c.Sources))
+	result, err := runtimepolicy.Allow(s.ctx, c.Name, c.inputs(c.Sources))
 	if err != nil {
 		return err
 	}
-	return showResult(s, result, func(w io.Writer, r runtimepolicy.Result) {
+	return showResult(s, result, func(w io.Writer, r runtimepolicy.Allowed) {
 		termsafe.Fprintf(w, "Runtime policy %q allows these programs: added %s, %d in total.\n", r.Policy, termsafe.Count(r.Added, "digest"), r.Total)
-		printAddedRules(w, r)
+		printAddedRules(w, r.Result)
 	})
 }
 

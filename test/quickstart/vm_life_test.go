@@ -118,11 +118,8 @@ func (s *site) cutAndRestorePower() {
 	s.waitForOutput("journalctl --boot --output=cat --unit=omen-agent", "lost power")
 }
 
-// upgradeAgent first declines the plan, and runs the command from its warning.
 func (s *site) upgradeAgent() {
 	s.useCurrentAgentPackage()
-	command := s.runAndMatch("0", "{ ! echo n | script -qec 'omen apply --package omen-agent_*_amd64.deb' /dev/null; }", `^ +(omen runtime-policy add base \S+)`)
-	s.runAndMatch("0", command, `added [1-9]`)
 	s.change("grep -c ' /usr/bin/omen-agent' "+kernelIMALog, func() { s.follow(updateGuide, "Upgrade omen-agent") })
 }
 

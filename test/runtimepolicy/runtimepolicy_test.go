@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -59,6 +60,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 		return err
 	}))
 	expect(1, "omen runtime-policy add base tool.deb", `has no runtime policy "base"`)
+	expect(1, "sha256sum /run/spec | omen runtime-policy add --output json -- base - >/dev/null", "omen: error: "+keylimetenant.ErrNoPolicy.Error())
 	expect(1, "omen runtime-policy create ../base image", "not a policy name")
 	// The user keylime may own this file, which Python would evaluate as root.
 	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
@@ -68,7 +70,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(1, "omen runtime-policy create base tool.deb", "already has")
 	expect(1, "omen runtime-policy add base tool.deb spec", "read spec: line 1 is not")
 	expect(0, "omen runtime-policy add base tool.deb RPMS/tool.rpm", "added 2 digests, 3 in total")
-	expect(0, "omen runtime-policy add base tool.deb --json", `"added": 0`, `"total": 3`)
+	expect(0, "omen runtime-policy add base tool.deb --json", `"added": 0`, `"total": 3`, `"in_use": true`)
 
 	digest := func(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(content))) }
 	expect(0, "keylime_tenant -c showruntimepolicy --runtime-policy-name base", digest("image"), digest("deb"), digest("rpm"), "boot_aggregate$")
@@ -93,6 +95,11 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(0, timerEnvironment+"echo >state/public/InRelease; POLICY=base bash omen-updates.sh", "added 0 digests")
 	expect(0, `field() { date +%s -d "$(sed -n "s/^$1: //p" state/public/InRelease)"; }; echo valid for $(($(field Valid-Until) - $(field Date))) s`, "valid for 604800 s")
 
+	t.Log("a signed policy is accepted only if it needs no change")
+	expect(0, signedPolicyScript)
+	expect(0, "omen runtime-policy add signed image", "added 0 digests")
+	expect(1, "omen runtime-policy add signed tool.deb", "it is signed")
+
 	t.Log("a replacement needs consent")
 	for _, flags := range []string{"", "--json"} {
 		expect(2, "omen runtime-policy create --replace piped image "+flags, "it lacks 1 digest", "use --yes")
@@ -115,6 +122,13 @@ func guideCommands(t *testing.T, link string) (script string) {
 	}
 	return strings.NewReplacer("/mnt/", "/run/", "/srv/", "/run/").Replace(script)
 }
+
+// signedPolicyScript stores a signed policy that allows the image.
+const signedPolicyScript = `printf image | sha256sum | sed "s|-|/usr/bin/l'été|" >signed.sha256
+keylime-policy create runtime --allowlist signed.sha256 --output unsigned.json
+keylime-policy sign runtime --runtime-policy unsigned.json --backend ecdsa --keypath signing.key --output signed.json
+openssl pkey -in signing.key -pubout -out signing.pub
+keylime_tenant -c addruntimepolicy --runtime-policy-name signed --runtime-policy signed.json --runtime-policy-sig-key signing.pub`
 
 const guideFilesScript = `mkdir -p files/usr/local/bin
 echo hook >files/usr/local/bin/after-renewal

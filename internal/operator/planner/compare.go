@@ -31,6 +31,10 @@ type Options struct {
 
 	PackageLacksLoginKey bool // whether that package is too old for login keys
 
+	// AllowPackage is true if the hosts' runtime policies must allow a package before it is installed.
+	AllowPackage bool
+	ListsPath    PolicyLookup // may be nil
+
 	// TrustRoots lists the fingerprints of retired roots that hosts should trust again.
 	TrustRoots []string
 

@@ -79,9 +79,10 @@ type HostDiff struct {
 	CannotRenew bool `json:"-"`
 	// Handovers lists the names that the host must keep serving until their new hosts have succeeded.
 	Handovers []Handover `json:"-"`
+	// RuntimePolicies lists the Keylime policies that must allow a new package.
+	RuntimePolicies []RuntimePolicy `json:"-"`
 
-	firstJoin       bool     // whether the host has never completed a join
-	runtimePolicies []string // Keylime policies that must allow a new package
+	firstJoin bool // whether the host has never completed a join
 }
 
 // RunsJoin reports whether omen runs the join command over SSH.

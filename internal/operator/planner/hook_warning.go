@@ -3,7 +3,6 @@
 package planner
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -18,8 +17,12 @@ import (
 // packagedPath matches the directories that only a distribution's packages write to.
 var packagedPath = regexp.MustCompile(`^(/usr)?/(s?bin|lib|lib64|libexec|share)/`)
 
+// A PolicyLookup reports whether a runtime policy lists a path. isKnown is false if omen cannot tell, because
+// only the tenant can read a policy.
+type PolicyLookup func(policy, path string) (isListed, isKnown bool)
+
 // warnAboutHooks warns if a host gets a new command or a new runtime policy, and the command's
-// program is in no package. The plan cannot be sure, because only the tenant can read a policy.
+// program is neither in a package nor known to be in the policy.
 func (p *hostPlanner) warnAboutHooks() {
 	commands := lists.Filter(p.host.Settings.Keys(), settings.Key.IsCommand)
 	if len(commands) == 0 {
@@ -29,7 +32,7 @@ func (p *hostPlanner) warnAboutHooks() {
 	stored := p.observed.Keylime.Record(p.name).Settings
 	changesPolicy := stored == nil || stored.Policy != p.host.Policy
 	for _, policy := range p.runtimePolicies() {
-		isNewPolicy := policy != "" && policy == p.host.Policy && changesPolicy
+		isNewPolicy := policy.Name == p.host.Policy && changesPolicy
 		for _, k := range commands {
 			name := programOf(p.host.Settings[k])
 			if !strings.HasPrefix(name, "/") || packagedPath.MatchString(name) {
@@ -38,11 +41,29 @@ func (p *hostPlanner) warnAboutHooks() {
 			if !isNewPolicy && changes.Set[k] == "" {
 				continue
 			}
-			p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf(
-				"%s runs %s, which fails attestation unless the runtime policy lists it. If you have not done so, write the sha256sum of a trusted copy to FILE, and first run on the tenant's host: %s",
-				k, name, termsafe.Command("omen", "runtime-policy", "add", cmp.Or(policy, "POLICY"), "FILE")))
+			p.warnAboutHook(k, name, policy)
 		}
 	}
+}
+
+func (p *hostPlanner) warnAboutHook(k settings.Key, path string, policy RuntimePolicy) {
+	var isListed, isKnown bool
+	if p.options.ListsPath != nil {
+		isListed, isKnown = p.options.ListsPath(policy.Name, path)
+	}
+	if isListed {
+		return
+	}
+	name := policy.Name
+	problem := policy.String() + " does not list. Write"
+	if !isKnown {
+		problem = "fails attestation unless the runtime policy lists it. If you have not done so, write"
+		if policy.IsManual {
+			name = "POLICY"
+		}
+	}
+	p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%s runs %s, which %s the sha256sum of a trusted copy to FILE, and first run on the tenant's host: %s",
+		k, path, problem, termsafe.Command("omen", "runtime-policy", "add", name, "FILE")))
 }
 
 // programOf returns the first item of a TOML array of strings, or "".

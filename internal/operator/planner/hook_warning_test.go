@@ -20,3 +20,21 @@ func TestPlanWarnsAboutUnpackagedHooks(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanDoesNotGuessAboutHookIfItCanReadPolicy(t *testing.T) {
+	for _, tc := range []struct {
+		isListed, isKnown bool
+		want              string
+	}{
+		{isListed: true, isKnown: true},
+		{isKnown: true, want: `which runtime policy "base" does not list`},
+		{want: "unless the runtime policy lists it"},
+	} {
+		options := Options{ListsPath: func(string, string) (bool, bool) { return tc.isListed, tc.isKnown }}
+		diff := mustCompare(t, mustParse(t, keylimeFleetFile+"attest = 'base'\nalarm.command = ['/opt/hook']"), newObservedWithKeylime(nil), options)
+		warnings := strings.Join(diff.Warnings, "\n")
+		if !strings.Contains(warnings, tc.want) || strings.Contains(warnings, "/opt/hook") == tc.isListed {
+			t.Errorf("%+v: got the warnings %q", tc, warnings)
+		}
+	}
+}

@@ -51,6 +51,7 @@ func (c *comparison) planHost(h *fleet.Host) *HostDiff {
 	grants := p.decideGrants()
 	boot := p.newBootPlan()
 	v := p.decideVisit(roles, boot, p.collectDrift(roles, grants))
+	p.planPackagePolicies(v)
 	p.planVisit(v, roles)
 	p.planLoginKey(v)
 	p.warnAboutEarlierTokens(grants)
@@ -84,7 +85,7 @@ func (p *hostPlanner) summarize(v visit, roles *rolePlan) *HostDiff {
 	if v.connects || v.readsLoginKey {
 		d.SSH = p.host.SSH.String()
 		d.Local = p.options.IsLocal != nil && p.options.IsLocal(p.host.SSH)
-		d.runtimePolicies = p.runtimePolicies()
+		d.RuntimePolicies = p.runtimePolicies()
 	}
 	return d
 }

@@ -58,6 +58,7 @@ const (
 	Report                 // make the host log in and report
 	ActivateBoot           // enforce the boot policy, for which OpenBao needed a login
 	CheckSuccessors        // fail unless the services of [HostDiff.Successors] work
+	GuardPackage           // install no package until [HostDiff.RuntimePolicies] allow it
 )
 
 // A Step is one change to a host. It has either requests or an action. A step with neither only announces

@@ -206,6 +206,9 @@ func (c *Client) install(ctx context.Context, runner *hostRunner, exitCode int, 
 	if err != nil {
 		return err
 	}
+	if err := runner.checkInstall(ctx, p); err != nil {
+		return err
+	}
 	return p.runInstaller(ctx, runner, installScript)
 }
 
@@ -237,6 +240,9 @@ func (c *Client) Upgrade(ctx context.Context, h *fleet.Host, exact bool) (from s
 	case !exact && !known && agent.version != brokenAgentVersion:
 		return "", errhint.Errorf("to install the package anyway, name the host: "+applyCommand,
 			"not upgraded, because omen cannot tell whether omen-agent on %s (version: %s) is older than %s", runner, agent.version, p.Version)
+	}
+	if err := runner.checkInstall(ctx, p); err != nil {
+		return "", err
 	}
 	done := p.waitForCanary()
 	defer func() { done(err == nil) }()

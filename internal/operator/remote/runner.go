@@ -20,6 +20,8 @@ type hostRunner struct {
 	local  bool
 	onWait func(name string) // may be nil
 
+	installGuard InstallGuard // may be nil
+
 	mu               sync.Mutex // held while a command runs
 	requireTTY       bool       // set once sudo has demanded a terminal
 	connection       connection

@@ -39,8 +39,9 @@ type AgentRunner interface {
 type Rollout struct {
 	Fleet     *fleet.Fleet
 	Options   planner.Options
-	OnlyHosts []string    // names of the hosts to change; empty means all
-	Runner    AgentRunner // may be nil if Options.NoSSH is set
+	OnlyHosts []string     // names of the hosts to change; empty means all
+	Runner    AgentRunner  // may be nil if Options.NoSSH is set
+	Policies  PackageGuard // may be nil unless Options.AllowPackage is set
 	// HasPackages is true if Runner installs omen-agent where it is missing or outdated.
 	HasPackages bool
 	// OnResult is called when a host is finished. Calls are never concurrent.

@@ -43,6 +43,9 @@ func (a *applier) nextWave(pending []*planner.HostDiff) []*planner.HostDiff {
 		if hasPendingServer && !isServer(d) && hasKeylimeAgent(a.Fleet.Find(d.Host)) {
 			return false
 		}
+		if a.waitsForTenant(d, pending) {
+			return false
+		}
 		return !slices.ContainsFunc(d.Handovers, func(handover planner.Handover) bool {
 			return slices.ContainsFunc(pending, func(other *planner.HostDiff) bool { return other.Host == handover.To })
 		})

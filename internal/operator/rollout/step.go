@@ -99,6 +99,8 @@ func (a *applier) runAction(bao *openbao.Client, d *planner.HostDiff, action pla
 		return a.activateBoot(bao, h, d, r)
 	case planner.CheckSuccessors:
 		return checkSuccessors(d, r.Served)
+	case planner.GuardPackage:
+		a.guardPackage(h, d, r)
 	case planner.NoAction:
 	}
 	return nil

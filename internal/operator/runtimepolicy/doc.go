@@ -6,5 +6,5 @@
 // keylime-policy builds the policy, and package keylimetenant stores it in the verifier. No
 // digest ever comes from an attested host, because a compromised host would report its own malware.
 //
-// Start reading at [Create] and [Add] in policy.go, and at [Check].
+// Start reading at [Create], [Allow] and [Check].
 package runtimepolicy

@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package runtimepolicy
+
+import (
+	"encoding/base64"
+	"testing"
+)
+
+func signedPolicy(policy string) string {
+	return `{"signatures": [], "payload": "` + base64.StdEncoding.EncodeToString([]byte(policy)) + `"}`
+}
+
+func TestFixedPolicyIsAcceptedOnlyIfItAllowsEverything(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	files := allowlist{{path: "/a", digest: "01"}: true, {path: "/opt/b", digest: "02"}: true}
+	const both = `{"digests": {"/a": ["01"], "/opt/b": ["02"]}}`
+	for name, tc := range map[string]struct {
+		policy   string
+		excludes []string
+		want     bool
+	}{
+		"listed":            {policy: signedPolicy(both), want: true},
+		"excluded":          {policy: signedPolicy(`{"digests": {"/a": ["01"]}, "excludes": ["/opt/"]}`), want: true},
+		"device-mapper":     {policy: `{"digests": {"/a": ["01"], "/opt/b": ["02"]}, "ima": {"dm_policy": {}}}`, want: true},
+		"unlisted":          {policy: signedPolicy(`{"digests": {"/a": ["01"]}}`)},
+		"other version":     {policy: signedPolicy(`{"digests": {"/a": ["01"], "/opt/b": ["03"]}}`)},
+		"missing exclusion": {policy: signedPolicy(both), excludes: []string{"/srv/"}},
+		"damaged":           {policy: signedPolicy("{")},
+	} {
+		verifier := fakeVerifier{"base": tc.policy}
+		c := &change{tenant: verifier, name: "base", wanted: rules{files: files, excludes: tc.excludes}}
+		if _, err := c.allow(t.Context()); (err == nil) != tc.want || verifier["base"] != tc.policy {
+			t.Errorf("%s: got %v, and the verifier has %s", name, err, verifier["base"])
+		}
+	}
+}
+
+func TestPolicyOfUnknownNameNeedsEveryPolicyToAllow(t *testing.T) {
+	verifier := fakeVerifier{"new": `{"digests": {"/a": ["01"]}}`, "old": `{"digests": {"/a": ["02"]}}`}
+	wanted := rules{files: allowlist{{path: "/a", digest: "01"}: true}}
+	for _, tc := range []struct {
+		names []string
+		want  bool
+	}{{names: []string{"new"}, want: true}, {names: []string{"new", "old"}}, {names: []string{"new", "missing"}}, {}} {
+		if err := checkEachAllows(t.Context(), verifier, tc.names, wanted); (err == nil) != tc.want {
+			t.Errorf("%q: got %v", tc.names, err)
+		}
+	}
+}
+
+func TestPathIsUnlistedOnlyIfNoRuleMayAllowIt(t *testing.T) {
+	for name, tc := range map[string]struct {
+		policy            rules
+		isListed, isKnown bool
+	}{
+		"listed":      {policy: rules{files: allowlist{{path: "/opt/hook"}: true}}, isListed: true, isKnown: true},
+		"excluded":    {policy: rules{excludes: []string{"/opt/"}}, isListed: true, isKnown: true},
+		"unlisted":    {policy: rules{files: allowlist{{path: "/opt/other"}: true}}, isKnown: true},
+		"signing key": {policy: rules{keys: []string{"key"}}},
+	} {
+		if got, err := tc.policy.listsPath("/opt/hook"); got != tc.isListed || (err == nil) != tc.isKnown {
+			t.Errorf("%s: got %t, %v", name, got, err)
+		}
+	}
+}
