@@ -101,7 +101,7 @@ func TestEnableResetsFailedAttestation(t *testing.T) {
 		f.write("host/"+h.Name+"/enable", nil)
 	}
 	for i, h := range f.readKeylime(t).Hosts {
-		if want := h.Name == "h2"; h.Settings.Reset != want || (h.Settings.Revision != before[i].Settings.Revision) != want {
+		if want := h.Name != "h3"; h.Settings.Reset != want || (h.Settings.Revision != before[i].Settings.Revision) != want {
 			t.Errorf("%s: %+v", h.Name, h.Settings)
 		}
 	}

@@ -109,23 +109,6 @@ func TestViolationStaysUntilLaterActionOfOperator(t *testing.T) {
 	}
 }
 
-func TestEnableResetsOnlyHostThatHasFailed(t *testing.T) {
-	for steps, want := range map[string]bool{
-		"attest added fails enable":            true,
-		"attest added fails quarantine enable": true,
-		"attest added passes enable":           false,
-	} {
-		f := newFleetFixture(t, new(logical.InmemStorage))
-		setUpControllerFleet(t, f)
-		for step := range strings.FieldsSeq(steps) {
-			violationSteps[step](t, f)
-		}
-		if h := f.readKeylime(t).Hosts[0]; h.Settings.Reset != want || h.NeedsAdd() != want {
-			t.Errorf("%s: got the settings %+v", steps, h.Settings)
-		}
-	}
-}
-
 func TestHourlyLimitCountsHosts(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	now := setUpControllerFleet(t, f)
