@@ -50,12 +50,6 @@ func Replace(ctx context.Context, name string, in Inputs, confirm func(warnings 
 	})
 }
 
-// Add merges the inputs into a policy in the verifier. The policy keeps its name and its earlier
-// digests, so attestation continues on hosts with either version of a program.
-func Add(ctx context.Context, name string, in Inputs) (Result, error) {
-	return runChange(ctx, name, in, (*change).add)
-}
-
 // A policyStore reads and writes the verifier's policies. [keylimetenant.Tenant] implements it.
 type policyStore interface {
 	Policy(ctx context.Context, name string) ([]byte, error)
