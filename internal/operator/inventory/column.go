@@ -3,6 +3,7 @@
 package inventory
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -64,4 +65,39 @@ func matchColumns(headers []string) (columns []column, unused []string) {
 		}
 	}
 	return columns, unused
+}
+
+// selectHeaders returns one header for each recognized column, and the other headers. Of several headers that
+// name the same program, it uses the last.
+func selectHeaders(headers []string) (used, unused []string) {
+	columns, unused := matchColumns(headers)
+	lastIndex := map[column]int{}
+	for i, col := range columns {
+		lastIndex[col] = i
+	}
+	for i, col := range columns {
+		switch {
+		case col == noColumn:
+		case lastIndex[col] == i:
+			used = append(used, headers[i])
+		default:
+			unused = append(unused, headers[i])
+		}
+	}
+	return used, unused
+}
+
+// maxNamedColumns is the number of ignored columns that a note names.
+const maxNamedColumns = 100
+
+// noteIgnoredColumns returns a note that names the headers, or no note if there are none.
+func noteIgnoredColumns(headers []string) []string {
+	if len(headers) == 0 {
+		return nil
+	}
+	note := "ignored columns: " + strings.Join(headers[:min(len(headers), maxNamedColumns)], ", ")
+	if len(headers) > maxNamedColumns {
+		note += fmt.Sprintf(" and %d more", len(headers)-maxNamedColumns)
+	}
+	return []string{note}
 }

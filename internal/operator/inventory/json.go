@@ -156,7 +156,8 @@ func objectsFromAnsible(top, meta map[string]any) []hostObject {
 	return objects
 }
 
-// newSheet converts host objects to a sheet that has a column for every key in any of them.
+// newSheet converts host objects to a sheet. Only recognized keys become columns. Each host may have keys of
+// its own, such as Ansible's facts, so a column for every key would need memory for hosts times keys.
 func newSheet(objects []hostObject) *sheet {
 	headers := map[string]bool{}
 	for i, object := range objects {
@@ -166,7 +167,8 @@ func newSheet(objects []hostObject) *sheet {
 			headers[key] = true
 		}
 	}
-	s := &sheet{headers: slices.Sorted(maps.Keys(headers))}
+	used, unused := selectHeaders(slices.Sorted(maps.Keys(headers)))
+	s := &sheet{headers: used, notes: noteIgnoredColumns(unused)}
 	for i, object := range objects {
 		row := sheetRow{errorPrefix: fmt.Sprintf("machine %d: ", i+1), cells: make([][]string, len(s.headers))}
 		for col, header := range s.headers {

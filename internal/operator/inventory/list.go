@@ -59,10 +59,7 @@ func readSheet(content []byte) (*sheet, *fleet.ValidationError) {
 func (p *listParser) parseSheet(s *sheet) {
 	columns, unused := matchColumns(s.headers)
 	p.columns = columns
-	if len(unused) > 0 {
-		p.inventory.warnf("ignored columns: %s", strings.Join(unused, ", "))
-	}
-	p.inventory.Warnings = append(p.inventory.Warnings, s.notes...)
+	p.inventory.Warnings = slices.Concat(p.inventory.Warnings, noteIgnoredColumns(unused), s.notes)
 	s.clearTemplateCells(p.columns)
 	hasErrors := map[*Host]bool{}
 	rows := map[*Host]sheetRow{}
