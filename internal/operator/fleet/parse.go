@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/safetoml"
 )
 
 // MaxSize is the maximum size of a fleet file in bytes, which leaves 400 bytes for each of 10,000 hosts.
@@ -40,22 +41,22 @@ func parseText(file string, text []byte) *parser {
 	p := &parser{fleet: &Fleet{File: file}}
 	if len(text) > MaxSize {
 		p.Add(0, "split the fleet into several files", "the file is longer than %d bytes", MaxSize)
-	} else {
-		// Text that was copied from a web page often contains no-break spaces.
-		text = bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
-		p.checkLimits(string(text))
+		return p
 	}
-	if len(p.ErrorList) == 0 {
-		p.decode(string(text))
-	}
+	// Text that was copied from a web page often contains no-break spaces.
+	text = bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
+	p.decode(string(text))
 	return p
 }
 
 func (p *parser) decode(text string) {
 	top := map[string]toml.Primitive{}
-	meta, err := toml.Decode(text, &top)
+	meta, err := safetoml.DecodeShortValues(text, &top)
+	limitErr, isLimitErr := errors.AsType[*safetoml.Error](err)
 	parseErr, isParseErr := errors.AsType[toml.ParseError](err)
 	switch {
+	case isLimitErr:
+		p.Add(limitErr.Line, limitErr.Hint, "%s", limitErr.Message)
 	case isParseErr:
 		p.Add(parseErr.Position.Line, "correct the TOML syntax on this line", "%s", strings.TrimSuffix(parseErr.Message, "."))
 	case err != nil:

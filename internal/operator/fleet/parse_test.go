@@ -167,7 +167,7 @@ func TestParseRejectsDeepNesting(t *testing.T) {
 		"nested inline tables":         "a = " + strings.Repeat("{a=", n) + "1" + strings.Repeat("}", n) + "\n",
 		"nested lists":                 "a = " + strings.Repeat("[\n", n) + strings.Repeat("]\n", n),
 		"after a triple-quoted string": `a = ["""a"b""", {` + strings.Repeat("a.", n) + "a = \"\"}]\n",
-		"a long line":                  "#" + strings.Repeat("a", maxLineLength) + "\n",
+		"a long line":                  "#" + strings.Repeat("a", 64<<10) + "\n",
 		"a long word":                  "[" + strings.Repeat("a", n) + "]\n" + strings.Repeat("a = 1\n", n/8),
 		"a long word of \"":            "['" + strings.Repeat("[", n) + "']\n",
 	} {

@@ -12,9 +12,14 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
+
+	"funlab.casa/omen/internal/util/safetoml"
 )
 
 func syntaxError(path string, err error) error {
+	if limitErr, ok := errors.AsType[*safetoml.Error](err); ok {
+		return &Error{File: path, Line: limitErr.Line, Err: errors.New(limitErr.Message), Hint: limitErr.Hint}
+	}
 	if parseErr, ok := errors.AsType[toml.ParseError](err); ok {
 		return &Error{File: path, Line: parseErr.Position.Line, Err: errors.New(parseErr.Message),
 			Hint: "correct this line; the format is TOML"}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"funlab.casa/omen/internal/util/safetoml"
 	"funlab.casa/omen/internal/util/tomledit"
 )
 
@@ -139,7 +140,7 @@ func Parse(text string) (Set, error) {
 		return nil, fmt.Errorf("the settings are longer than %d bytes", MaxSize)
 	}
 	var tables map[string]any
-	if _, err := toml.Decode(text, &tables); err != nil {
+	if _, err := safetoml.Decode(text, &tables); err != nil {
 		return nil, err
 	}
 	s := Set{}
