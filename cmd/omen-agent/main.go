@@ -9,6 +9,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/util/buildinfo"
 	"funlab.casa/omen/internal/util/clidoc"
+	"funlab.casa/omen/internal/util/output"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/termwrap"
 )
@@ -37,6 +39,7 @@ func main() {
 		return
 	}
 	version = buildinfo.Version(version)
+	output.CatchSIGPIPE()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
@@ -46,6 +49,16 @@ func main() {
 // run executes the command line and returns the exit code. It is separate from main so that tests
 // can call it.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+	out := output.NewWriter(stdout)
+	code := runCommandLine(ctx, args, out, stderr)
+	outputCode := out.Finish(func(err error) int { return reportError(stderr, err) })
+	if code == 0 || code == exitWaiting { // these codes promise a complete result
+		return cmp.Or(outputCode, code)
+	}
+	return code
+}
+
+func runCommandLine(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	// Disable core dumps. Most commands hold private keys in memory, and a core file could expose
 	// them.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {

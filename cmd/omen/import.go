@@ -123,7 +123,12 @@ func (c *importCommand) writeFleetFile(s *session, text string) error {
 		return err
 	}
 	_, err = file.WriteString(text)
-	return errors.Join(err, file.Close())
+	if err := errors.Join(err, file.Close()); err != nil {
+		// A partial file would block the next run, and may look like a smaller fleet.
+		removeErr := os.Remove(c.File)
+		return errors.Join(err, removeErr)
+	}
+	return nil
 }
 
 // importOutput is the JSON output of "omen import".

@@ -10,6 +10,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/buildinfo"
 	"funlab.casa/omen/internal/util/clidoc"
+	"funlab.casa/omen/internal/util/output"
 	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/termwrap"
 )
@@ -34,6 +36,7 @@ var version = buildinfo.Unset
 
 func main() {
 	version = buildinfo.Version(version)
+	output.CatchSIGPIPE()
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
 	// Stop on SIGHUP too, unless it is ignored, as it is under nohup.
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -47,6 +50,16 @@ func main() {
 
 // run executes omen with the given arguments and streams, and returns the exit code.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	out := output.NewWriter(stdout)
+	code := runCommandLine(ctx, args, stdin, out, stderr)
+	outputCode := out.Finish(func(err error) int { return handleError(termwrap.NewWriter(stderr, termwrap.Width(stderr)), err) })
+	if code == 0 || code == exitDifference { // these codes promise a complete result
+		return cmp.Or(outputCode, code)
+	}
+	return code
+}
+
+func runCommandLine(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	// Disable core dumps. A core dump would contain the operator's token and may be shared with
 	// others.
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {

@@ -26,6 +26,9 @@ func Width(w io.Writer) int {
 	if wrapping, ok := w.(writer); ok {
 		return wrapping.width
 	}
+	if wrapper, ok := w.(interface{ Unwrap() io.Writer }); ok {
+		return Width(wrapper.Unwrap())
+	}
 	f, ok := w.(*os.File)
 	if !ok {
 		return 0
