@@ -141,7 +141,13 @@ func (c *Client) withTimeout() (context.Context, context.CancelFunc) {
 // record.
 func Get[T any](c *Client, path string) T { return decode[T](c, path, c.Read(path)) }
 
-func decode[T any](c *Client, path string, fields any) (zero T) {
+func decode[T any](c *Client, path string, fields any) T {
+	record, _ := decodeWithSize[T](c, path, fields)
+	return record
+}
+
+// decodeWithSize converts fields to a T. It also returns their size as JSON, in bytes.
+func decodeWithSize[T any](c *Client, path string, fields any) (zero T, size int) {
 	var record T
 	data, err := json.Marshal(fields)
 	if err == nil {
@@ -149,9 +155,9 @@ func decode[T any](c *Client, path string, fields any) (zero T) {
 	}
 	if err != nil {
 		c.WithErrorPrefix("read " + path).Fail(err)
-		return zero
+		return zero, 0
 	}
-	return record
+	return record, len(data)
 }
 
 // Apply sends a change to OpenBao and returns the response data. It stops the client if OpenBao

@@ -10,6 +10,8 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 	"golang.org/x/sync/errgroup"
+
+	"funlab.casa/omen/internal/util/listlimit"
 )
 
 const (
@@ -17,6 +19,9 @@ const (
 	prefixPageSize      = "16"   // small, because OpenBao fills the page with keys beyond the prefix
 	maxParallelRequests = 16     // enough to keep OpenBao busy without delaying logins
 )
+
+// maxListedCertificates limits a list of certificates, which has the expired ones too until OpenBao tidies them.
+const maxListedCertificates = 1_000_000
 
 // page is one page of a list response, with per-key details of type T.
 type page[T any] struct {
@@ -29,7 +34,7 @@ type page[T any] struct {
 // It keeps reading after a short page, because a policy may have filtered out keys. It stops at an
 // empty page, because OpenBao returns the same 404 for a fully filtered page as for the end of the
 // list. It also stops if OpenBao warns that it ignored the pagination, because that response is the
-// complete list.
+// complete list. A list that exceeds the limits of package listlimit stops the client.
 func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	return func(yield func(string, T) bool) {
 		after := prefix
@@ -37,10 +42,18 @@ func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 		if prefix != "" {
 			limit = prefixPageSize
 		}
+		counter := listlimit.Counter{MaxEntries: listlimit.Entries}
+		if isCertificateList(path) {
+			counter.MaxEntries = maxListedCertificates
+		}
 		for {
 			response := c.readPage(path, after, &limit)
-			p := decode[page[T]](c, path, response.Data)
+			p, size := decodeWithSize[page[T]](c, path, response.Data)
 			if len(p.Keys) == 0 || p.Keys[len(p.Keys)-1] == after {
+				return
+			}
+			if err := counter.Add(len(p.Keys), size); err != nil {
+				c.Failf(`see "Limits on input" in /usr/share/doc/omen/docs/reference/input-limits.md`, "list %s: %w", path, err)
 				return
 			}
 			for _, key := range p.Keys {
@@ -56,13 +69,15 @@ func list[T any](c *Client, path, prefix string) iter.Seq2[string, T] {
 	}
 }
 
+func isCertificateList(path string) bool { return strings.Contains(path, "/certs/") }
+
 // readPage reads the page that starts after the given key. If the request is denied, as by a policy
 // with a lower pagination_limit, readPage sets *limit to "max" and tries again. "max" is not the
 // default, because without such a policy it would return the whole list.
 func (c *Client) readPage(path, after string, limit *string) api.Secret {
 	// The PKI engine lists serial numbers with colons, but sorts them by their storage keys, which
 	// use dashes.
-	if strings.Contains(path, "/certs/") {
+	if isCertificateList(path) {
 		after = strings.ReplaceAll(after, ":", "-")
 	}
 	child := c.Child()
