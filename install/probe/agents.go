@@ -124,7 +124,8 @@ func serverTime(response *http.Response) time.Time {
 // megabytes for a large fleet.
 func readAgents(body io.Reader) (map[string]agentRecord, error) {
 	var records map[string]agentRecord
-	list := newListReader(io.LimitReader(body, maxListBytes))
+	limited := &io.LimitedReader{R: body, N: maxListBytes}
+	list := newListReader(limited)
 	err := list.forEachMember(func(key string) error {
 		if key != "results" {
 			return list.skip()
@@ -145,6 +146,9 @@ func readAgents(body io.Reader) (map[string]agentRecord, error) {
 			return nil
 		})
 	})
+	if err != nil && limited.N == 0 {
+		return nil, fmt.Errorf("it is longer than %d bytes", maxListBytes)
+	}
 	if err != nil {
 		return nil, err
 	}

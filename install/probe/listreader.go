@@ -41,6 +41,9 @@ func (l listReader) forEachMember(read func(key string) error) error {
 		if key, ok := token.(string); ok {
 			err = read(key)
 		}
+		if errors.Is(err, io.ErrUnexpectedEOF) && l.limited.N == 0 {
+			return fmt.Errorf("an entry is longer than %d bytes", maxResponseSize)
+		}
 		if err != nil {
 			return err
 		}
