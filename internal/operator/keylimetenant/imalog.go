@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"net/url"
 	"path"
+	"slices"
 	"strconv"
+	"strings"
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
@@ -86,6 +88,8 @@ func (t *Tenant) queryAgent(ctx context.Context, r probe.Registration, resource 
 // new entries, so it reads backwards until it finds the start of the log.
 func (t *Tenant) pushedLog(ctx context.Context, uuid string, verdict probe.Verdict) (Log, error) {
 	log := Log{Gap: "the push agent's recent attestations do not reach back to its boot"}
+	var parts []string // newest first
+	size := 0
 	index := "latest"
 	for range maxAttestations {
 		var response struct{ Data attestation }
@@ -99,18 +103,21 @@ func (t *Tenant) pushedLog(ctx context.Context, uuid string, verdict probe.Verdi
 		}
 		entries, offset := response.Data.logPart()
 		if entries != "" {
-			log.Text = entries + "\n" + log.Text
+			parts = append(parts, entries+"\n")
+			size += len(entries)
 		}
 		if entries != "" && offset == 0 {
 			log.Gap = ""
 			break
 		}
 		number, _ := strconv.Atoi(path.Base(response.Data.Links.Self)) // without an index, the log stays partial
-		if number <= 0 || len(log.Text) > maxResponseSize {
+		if number <= 0 || size > maxResponseSize {
 			break
 		}
 		index = strconv.Itoa(number - 1)
 	}
+	slices.Reverse(parts)
+	log.Text = strings.Join(parts, "")
 	if log.Gap == "" && verdict != probe.VerdictAttested {
 		log.Gap = "the push agent is not attested, so the verifier may lack its newest entries"
 	}
