@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/output"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -133,9 +134,13 @@ func (inv *invocation) showApprovalCode(code attest.Code, willWait bool) error {
 		inv.log.Info("an operator has to approve this host", "code", code.String())
 		return nil
 	}
-	return printResult(inv, pendingApproval{code.String()}, func(w io.Writer, h pendingApproval) {
+	err := printResult(inv, pendingApproval{code.String()}, func(w io.Writer, h pendingApproval) {
 		termsafe.Fprintf(w, "code %s        waiting for an operator to approve this host\n", h.Code)
 	})
+	if out, ok := inv.stdout.(*output.Writer); ok && willWait && out.Err() != nil {
+		return errors.New("cannot show the code that an operator needs to approve this host")
+	}
+	return err
 }
 
 func printJoinResult(w io.Writer, result *join.Result) {

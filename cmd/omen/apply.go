@@ -8,11 +8,8 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
@@ -100,8 +97,6 @@ func (c *applyCommand) Run(s *session) error {
 	if err := s.confirm(c.Yes, "Continue?"); err != nil {
 		return err
 	}
-	// Catch SIGPIPE, so that a closed stdout cannot kill the process while it holds the fleet lock.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	err = plan.Execute()
 	if errors.As(err, new(*rollout.DownloadNeededError)) && !openbao.IsUnreachable(err) {
 		err = c.offerDownloads(s, bao, r, output)

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"regexp"
@@ -11,7 +10,6 @@ import (
 	"strconv"
 
 	"funlab.casa/omen/internal/operator/runtimepolicy"
-	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -145,15 +143,16 @@ func (c *checkPolicyCommand) agentUUID(s *session) (string, error) {
 	if agentUUIDPattern.MatchString(c.Host) {
 		return c.Host, nil
 	}
+	if c.Host == "" {
+		return "", fmt.Errorf("%w: HOST is empty", errUsage)
+	}
 	bao := s.open("")
-	records := bao.Keylime()
+	record := bao.KeylimeRecord(c.Host)
 	if err := bao.Err(); err != nil {
 		return "", err
 	}
-	for _, h := range cmp.Or(records, new(keylimestate.Fleet)).Hosts {
-		if h.Name == c.Host && h.Status.UUID != "" {
-			return h.Status.UUID, nil
-		}
+	if record.Status.UUID != "" {
+		return record.Status.UUID, nil
 	}
 	return "", errhint.Errorf("to list the hosts and their Keylime states, run: omen hosts", "found no Keylime agent for the host %q", c.Host)
 }

@@ -7,11 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lazyregexp"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// maxEnvFileSize limits how much of an environment file is read, in bytes.
+// maxEnvFileSize is the maximum size of an environment file, in bytes.
 const maxEnvFileSize = 1 << 20
 
 var (
@@ -22,13 +23,16 @@ var (
 
 // envFileVariables returns the variables in the files of EnvironmentFile=. It skips missing files, which
 // systemd reports itself. Every line with "=" that is not a comment counts, even inside a multi-line
-// value, because an extra name is safer than a missed name.
-func envFileVariables(property any) (variables []string) {
+// value, because an extra name is safer than a missed name. For the same reason, an oversized file is an error.
+func envFileVariables(property any) (variables []string, err error) {
 	for _, pattern := range propertyPaths(property) {
 		paths, _ := filepath.Glob(pattern) //nolint:errcheck // an invalid pattern matches no files
 		for _, path := range paths {
 			text, err := safefs.ReadFile(path, maxEnvFileSize)
-			if err != nil && !errors.Is(err, safefs.ErrTooLarge) { // use the start of an oversized file
+			if errors.Is(err, safefs.ErrTooLarge) {
+				return nil, errhint.Errorf("omen-agent must read all of the service's variables, so the file must be shorter", "EnvironmentFile: %w", err)
+			}
+			if err != nil {
 				continue
 			}
 			// systemd also ends a line at a carriage return.
@@ -40,7 +44,7 @@ func envFileVariables(property any) (variables []string) {
 			}
 		}
 	}
-	return variables
+	return variables, nil
 }
 
 // withholdValue returns "NAME=", because the value may be a secret. The exceptions are Keylime's addresses

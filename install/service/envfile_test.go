@@ -3,12 +3,15 @@
 package service
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 func TestEnvFileRevealsOnlyKeylimesAddresses(t *testing.T) {
@@ -31,8 +34,27 @@ func TestEnvFileRevealsOnlyKeylimesAddresses(t *testing.T) {
 		"# KEYLIME_VERIFIER_IP=0.0.0.0":                "",
 	} {
 		must.OK(t, os.WriteFile(path, []byte(line+"\n"), 0o600))
-		if got := strings.Join(envFileVariables([][]any{{path, false}}), " "); got != want {
+		if got := strings.Join(must.Get(envFileVariables([][]any{{path, false}}))(t), " "); got != want {
 			t.Errorf("%q: got %q, want %q", line, got, want)
 		}
+	}
+}
+
+func TestUnitRefusesOversizedEnvFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "env")
+	properties := map[string]any{"EnvironmentFiles": [][]any{{path, false}}}
+	const variable = "\nKEYLIME_VERIFIER_TLS_DIR="
+	text := strings.Repeat("#", maxEnvFileSize-len(variable)) + variable
+	unit := &Unit{name: "keylime_verifier.service"}
+
+	must.OK(t, os.WriteFile(path, []byte(text), 0o600))
+	must.OK(t, unit.load(account.ForRoot("/"), properties))
+	if got := strings.Join(unit.env, " "); got != "KEYLIME_VERIFIER_TLS_DIR=" {
+		t.Errorf("got the variables %q", got)
+	}
+
+	must.OK(t, os.WriteFile(path, []byte("#"+text), 0o600))
+	if err := unit.load(account.ForRoot("/"), properties); !errors.Is(err, safefs.ErrTooLarge) || !strings.Contains(err.Error(), path) {
+		t.Errorf("got %v", err)
 	}
 }

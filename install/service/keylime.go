@@ -75,24 +75,26 @@ func DescribeKeylime(ctx context.Context, c Controller) (KeylimeStart, error) {
 		if err != nil {
 			return KeylimeStart{}, err
 		}
-		return s.describeKeylime(properties), nil
+		return s.describeKeylime(properties)
 	case *Process:
 		return s.describeKeylime()
 	}
 	return KeylimeStart{}, nil
 }
 
-func (u *Unit) describeKeylime(properties map[string]any) (start KeylimeStart) {
+func (u *Unit) describeKeylime(properties map[string]any) (start KeylimeStart, err error) {
 	if properties["LoadState"] != "loaded" || !startsAsRoot(properties) {
-		return start
+		return start, nil
 	}
 	agent := keylimeguard.Agent{Root: "/", Name: u.name, Programs: propertyPaths(properties["ExecStart"])}
 	isPinFile := func(file string) bool { return path.Base(file) == keylimeguard.DropInName }
 	hasPins := slices.ContainsFunc(propertyPaths(properties["DropInPaths"]), isPinFile)
 	if u.isKeylimeAgent || hasPins || agent.IsDirect() || slices.Contains(keylimeguard.UsualUnits(), u.name) {
-		agent.Environment = unitEnvironment(properties)
+		if agent.Environment, err = u.readEnvironment(properties); err != nil {
+			return start, err
+		}
 		agent.EnvironmentFiles = propertyPaths(properties["EnvironmentFiles"])
-		return KeylimeStart{Agent: &agent, isStale: properties["NeedDaemonReload"] == true}
+		return KeylimeStart{Agent: &agent, isStale: properties["NeedDaemonReload"] == true}, nil
 	}
 	// Sites have copies of the container units, and those of earlier builds do not run the script.
 	start.isContainer = strings.Contains(fmt.Sprint(properties["ExecStartPre"]), "/usr/share/omen/keylime/check-files.sh") ||
@@ -101,7 +103,7 @@ func (u *Unit) describeKeylime(properties map[string]any) (start KeylimeStart) {
 	if start.isContainer && isCompose {
 		start.project = strings.TrimPrefix(propertyValue[string](properties, "WorkingDirectory"), "!") // the prefix marks an optional directory
 	}
-	return start
+	return start, nil
 }
 
 // startsAsRoot also returns true for an unknown user.

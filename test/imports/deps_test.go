@@ -57,7 +57,7 @@ type importRule struct {
 var serviceControlPackages = []string{module + "install/service", module + "install/probe", module + "internal/host/conflict", module + "install/account"}
 
 // alwaysAllowedPackages lists the packages that no rule forbids, because they do no I/O.
-var alwaysAllowedPackages = []string{"internal/util/termsafe", "internal/util/pcr7", "internal/shared/keylimestate"}
+var alwaysAllowedPackages = []string{"internal/util/termsafe", "internal/util/pcr7", "internal/util/listlimit", "internal/util/safetoml", "internal/shared/keylimestate"}
 
 var rules = []importRule{
 	{from: "attest", forbidden: []string{"os", "net/http", "crypto/tls", module}, direct: true,

@@ -11,13 +11,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/BurntSushi/toml"
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/safetoml"
 )
 
 // currentConfig is the host's agent.toml before the join changes it.
@@ -80,8 +80,8 @@ func (d *configDir) readCurrentConfig(path string) (*currentConfig, error) {
 	var parsed struct {
 		Certificates []struct{ Profile string } `toml:"certificate"`
 	}
-	_, tablesErr := toml.Decode(current.text, &current.tables)
-	_, profilesErr := toml.Decode(current.text, &parsed)
+	_, tablesErr := safetoml.Decode(current.text, &current.tables)
+	_, profilesErr := safetoml.Decode(current.text, &parsed)
 	for _, c := range parsed.Certificates {
 		current.profiles = append(current.profiles, c.Profile)
 	}

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // GeneratorName is the name of the generator's executable. omen-agent acts as the generator when it
@@ -68,7 +69,7 @@ func (d dropIn) write(dir string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(path, []byte(d.text), 0o644) //nolint:gosec // unit files are world-readable
+	return safefs.WriteFile(path, []byte(d.text), 0o644) // systemd would load a partial file
 }
 
 // logError writes err as one line to the kernel log, which is available before the journal starts.

@@ -9,14 +9,16 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/BurntSushi/toml"
-
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/safetoml"
 )
 
 // maxFileSize is the maximum size of agent.toml or a profile file, in bytes.
 const maxFileSize = 256 << 10
+
+// maxUnknownKeys is the number of unknown keys that are reported. Finding the line of each reads the whole file.
+const maxUnknownKeys = 20
 
 // Load reads and validates the configuration at path. Any error is an *Error.
 func Load(path string) (*Config, error) { return LoadAs(path, path) }
@@ -109,18 +111,19 @@ func ParseDraft(path string, text []byte) (*Config, error) {
 }
 
 // decode parses text as the agent.toml at path and applies the defaults. It returns a separate
-// error for each unknown key.
+// error for each of the first unknown keys.
 func decode(path string, text []byte) (c *Config, unknownKeyErrs []error, err error) {
 	return decodeInto(&Config{path: path, text: text})
 }
 
 func decodeInto(c *Config) (_ *Config, unknownKeyErrs []error, err error) {
 	path, text := c.path, c.text
-	meta, err := toml.Decode(string(text), c)
+	meta, err := safetoml.Decode(string(text), c)
 	if err != nil {
 		return nil, nil, syntaxError(path, err)
 	}
-	for _, key := range meta.Undecoded() {
+	unknownKeys := meta.Undecoded()
+	for _, key := range unknownKeys[:min(len(unknownKeys), maxUnknownKeys)] {
 		unknownKeyErrs = append(unknownKeyErrs, unknownKeyError(path, text, key))
 	}
 	c.applyDefaults()

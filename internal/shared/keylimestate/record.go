@@ -10,9 +10,12 @@
 package keylimestate
 
 import (
+	"encoding/json"
+	"fmt"
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/util/listlimit"
 )
 
 // Path returns the API path for reading the [Fleet] and writing a [Report], given the mount path of
@@ -167,13 +170,18 @@ type QuarantineLimit struct {
 func (l *QuarantineLimit) IsSuspended() bool { return l != nil && !l.SuspendedUntil.IsZero() }
 
 // ReadFleet reads and merges all pages. It calls readPage with the "after" parameter, which is
-// empty for the first page.
+// empty for the first page. It reads no further page once the list has exceeded a limit.
 func ReadFleet(readPage func(after string) (*Fleet, error)) (*Fleet, error) {
 	fleet, err := readPage("")
 	if err != nil {
 		return nil, err
 	}
-	for fleet.Next != "" {
+	counter := listlimit.Counter{MaxEntries: listlimit.Entries}
+	for latest := fleet.Hosts; fleet.Next != ""; {
+		encoded, _ := json.Marshal(latest) // decoded JSON can be encoded
+		if err := counter.Add(len(latest), len(encoded)); err != nil {
+			return nil, fmt.Errorf("read the hosts' Keylime records: %w", err)
+		}
 		page, err := readPage(fleet.Next)
 		if err != nil {
 			return nil, err
@@ -183,6 +191,7 @@ func ReadFleet(readPage func(after string) (*Fleet, error)) (*Fleet, error) {
 		}
 		fleet.Hosts = append(fleet.Hosts, page.Hosts...)
 		fleet.Next = page.Next
+		latest = page.Hosts
 	}
 	return fleet, nil
 }
