@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// A page of hosts ends after this many hosts, or after this many bytes of JSON.
+	// A page ends after this many hosts, or once it has this many bytes in its packed form, which is the
+	// larger form. omen-agent accepts responses of 1 MiB.
 	maxKeylimePageHosts = 1000
-	maxKeylimePageBytes = 400_000
+	maxKeylimePageBytes = 500_000
 
 	// The controller's last poll counts as stale after maxMissedPolls intervals, plus
 	// pollGracePeriod to allow for a slow poll.
@@ -38,6 +39,7 @@ func (b *backend) pathKeylime() *framework.Path {
 		DisplayAttrs: &framework.DisplayAttributes{OperationPrefix: operationPrefix},
 		Fields: map[string]*framework.FieldSchema{
 			"after":               {Type: framework.TypeString, Query: true, Description: "In a read, start the page after this host."},
+			"packed":              {Type: framework.TypeBool, Query: true, Description: "In a read, return only the field page, which takes far less space in the audit log."},
 			"hosts":               {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding and status."},
 			"report":              {Type: framework.TypeString, Description: "All other fields of a write as one JSON text, because a listener limits the number of strings in a request."},
 			"suspend_quarantines": {Type: framework.TypeBool, Description: "Refuse all automatic quarantines for an hour."},
@@ -59,6 +61,7 @@ func (b *backend) pathKeylime() *framework.Path {
 					"unenrolled":  {Type: framework.TypeMap, Description: "The requirements of up to 1000 names that have no host yet. On the first page only."},
 					"format":      {Type: framework.TypeInt, Description: "Newest format of a report that this plugin accepts."},
 					"next":        {Type: framework.TypeString, Description: "Value of after for the next page. Empty on the last page."},
+					"page":        {Type: framework.TypeString, Description: "All other fields as one JSON text, if packed is set."},
 				}),
 			},
 			logical.UpdateOperation: updateOp,
@@ -72,29 +75,18 @@ func (b *backend) pathKeylime() *framework.Path {
 func (b *backend) readKeylime(ctx context.Context, req *logical.Request, d *framework.FieldData) (*logical.Response, error) {
 	b.recordsMu.RLock()
 	defer b.recordsMu.RUnlock()
-	after := d.Get("after").(string)
-	fleet, err := b.listKeylimeHosts(ctx, req.Storage, after)
+	fleet, err := b.readKeylimePage(ctx, req.Storage, d.Get("after").(string))
 	if err != nil {
 		return nil, err
 	}
-	if after == "" {
-		if err := b.describeLastPoll(ctx, req.Storage, fleet); err != nil {
-			return nil, err
-		}
-		limiter, err := loadQuarantineLimiter(ctx, req.Storage)
-		if err != nil {
-			return nil, err
-		}
-		fleet.Quarantines = limiter.describe(b.wallClock())
-		if fleet.Unenrolled, err = listUnenrolledRequirements(ctx, b.cachedReader(req.Storage)); err != nil {
-			return nil, err
-		}
-	}
-	data := map[string]any{"poll": nil, "unknown": []any{}, "removals": []any{}, "next": ""}
 	text, err := json.Marshal(fleet)
 	if err != nil {
 		return nil, err
 	}
+	if d.Get("packed").(bool) {
+		return &logical.Response{Data: map[string]any{"page": string(text)}}, nil
+	}
+	data := map[string]any{"poll": nil, "unknown": []any{}, "removals": []any{}, "next": ""}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber() // a float64 cannot hold every revision
 	if err := decoder.Decode(&data); err != nil {
@@ -109,41 +101,79 @@ func (b *backend) deleteKeylimePoll(ctx context.Context, req *logical.Request, _
 	return responseForWrite(b.transact(ctx, req.Storage, func(s logical.Storage) error { return s.Delete(ctx, keylimePollKey) }))
 }
 
-// listKeylimeHosts returns one page of the hosts that have a Keylime record.
-func (b *backend) listKeylimeHosts(ctx context.Context, s logical.Storage, after string) (*keylimestate.Fleet, error) {
-	names, err := s.ListPage(ctx, keylimeHostPrefix, after, maxKeylimePageHosts+1)
-	if err != nil {
-		return nil, err
+// readKeylimePage returns the page that starts after the given host.
+func (b *backend) readKeylimePage(ctx context.Context, s logical.Storage, after string) (*keylimestate.Fleet, error) {
+	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}, Format: keylimestate.CurrentFormat}
+	if after == "" {
+		if err := b.describeKeylimeFleet(ctx, s, fleet); err != nil {
+			return nil, err
+		}
+	}
+	return fleet, b.addKeylimeHosts(ctx, s, fleet, after)
+}
+
+// describeKeylimeFleet adds the fields that only the first page has.
+func (b *backend) describeKeylimeFleet(ctx context.Context, s logical.Storage, fleet *keylimestate.Fleet) error {
+	if err := b.describeLastPoll(ctx, s, fleet); err != nil {
+		return err
 	}
 	clock, err := getAttestationClock(ctx, b.cachedReader(s))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	fleet := &keylimestate.Fleet{Hosts: []keylimestate.Host{}, Format: keylimestate.CurrentFormat}
-	if after == "" {
-		fleet.Clock = &clock.ClockStatus
+	fleet.Clock = &clock.ClockStatus
+	limiter, err := loadQuarantineLimiter(ctx, s)
+	if err != nil {
+		return err
 	}
-	size := 0
+	fleet.Quarantines = limiter.describe(b.wallClock())
+	fleet.Unenrolled, err = listUnenrolledRequirements(ctx, b.cachedReader(s))
+	return err
+}
+
+// addKeylimeHosts fills the rest of a page with hosts that have a Keylime record. It takes at least one
+// name, because only a name can mark the start of the next page.
+func (b *backend) addKeylimeHosts(ctx context.Context, s logical.Storage, fleet *keylimestate.Fleet, after string) error {
+	names, err := s.ListPage(ctx, keylimeHostPrefix, after, maxKeylimePageHosts+1)
+	if err != nil {
+		return err
+	}
+	clock, err := getAttestationClock(ctx, b.cachedReader(s))
+	if err != nil {
+		return err
+	}
+	pageSize, err := packedSize(fleet)
+	if err != nil {
+		return err
+	}
 	for i, name := range names {
-		if i == maxKeylimePageHosts || size > maxKeylimePageBytes {
+		isFull := i == maxKeylimePageHosts || pageSize > maxKeylimePageBytes
+		if isFull && i > 0 {
 			fleet.Next = names[i-1]
 			break
 		}
 		h, err := b.describeKeylimeHost(ctx, s, name, clock)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		if h == nil {
 			continue
 		}
-		text, err := json.Marshal(h)
+		size, err := packedSize(h)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		size += len(text)
+		pageSize += size
 		fleet.Hosts = append(fleet.Hosts, *h)
 	}
-	return fleet, nil
+	return nil
+}
+
+// packedSize returns the size of a value's JSON inside a JSON string, where each quote and each backslash
+// is escaped.
+func packedSize(value any) (int, error) {
+	text, err := json.Marshal(value)
+	return len(text) + bytes.Count(text, []byte(`"`)) + bytes.Count(text, []byte(`\`)), err
 }
 
 // describeKeylimeHost returns the Keylime state of one host. It returns nil if the Keylime record
@@ -176,7 +206,6 @@ func maxPollAge(poll *keylimestate.Poll) time.Duration {
 }
 
 // describeLastPoll adds the last poll, the unknown machines and the queued agent removals to fleet.
-// Only the first page of the response includes them.
 func (b *backend) describeLastPoll(ctx context.Context, s logical.Storage, fleet *keylimestate.Fleet) error {
 	poll, err := load[keylimestate.Poll](ctx, s, keylimePollKey)
 	if err != nil {

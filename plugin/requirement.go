@@ -121,7 +121,10 @@ func (b *backend) applyRequirements(ctx context.Context, s logical.Storage, cont
 }
 
 func (b *backend) listAllKeylimeHosts(ctx context.Context, s logical.Storage) ([]keylimestate.Host, error) {
-	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) { return b.listKeylimeHosts(ctx, s, after) })
+	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
+		page := new(keylimestate.Fleet)
+		return page, b.addKeylimeHosts(ctx, s, page, after)
+	})
 	if err != nil {
 		return nil, err
 	}

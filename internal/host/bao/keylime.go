@@ -5,7 +5,6 @@ package bao
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
@@ -22,7 +21,7 @@ func (c *Client) ReadKeylime(ctx context.Context, s *Session) (*keylimestate.Fle
 		ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
 		defer cancel()
 		call := c.newCall(opReadKeylime, s.Node)
-		secret, err := call.query(ctx, keylimestate.Path(c.authPath), url.Values{"after": {after}}, s.Token)
+		secret, err := call.query(ctx, keylimestate.Path(c.authPath), keylimestate.PageQuery(after), s.Token)
 		page := new(keylimestate.Fleet)
 		if failure := call.decodeResponse(ctx, secret, err, decodeInto(page)); failure != nil {
 			return nil, s.markIfExpired(failure)

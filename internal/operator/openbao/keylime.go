@@ -4,7 +4,6 @@ package openbao
 
 import (
 	"fmt"
-	"net/url"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
@@ -14,7 +13,7 @@ import (
 func (c *Client) Keylime() *keylimestate.Fleet {
 	child := c.Child()
 	fleet, err := keylimestate.ReadFleet(func(after string) (*keylimestate.Fleet, error) {
-		page := decode[keylimestate.Fleet](child, keylimestate.Path(c.AuthPath), child.get("read", keylimestate.Path(c.AuthPath), url.Values{"after": {after}}).Data)
+		page := decode[keylimestate.Fleet](child, keylimestate.Path(c.AuthPath), child.get("read", keylimestate.Path(c.AuthPath), keylimestate.PageQuery(after)).Data)
 		return &page, child.Err()
 	})
 	if !isNotFound(err, msgUnsupportedPath) {
@@ -59,7 +58,7 @@ func (c *Client) KeylimeRecord(host string) keylimestate.Record {
 // error, so that it is not mistaken for a host without a violation.
 func (c *Client) keylimePage(after string) (*keylimestate.Fleet, error) {
 	path := keylimestate.Path(c.AuthPath)
-	data := c.get("read", path, url.Values{"after": {after}}).Data
+	data := c.get("read", path, keylimestate.PageQuery(after)).Data
 	if err := c.Err(); err != nil {
 		return nil, err
 	}
