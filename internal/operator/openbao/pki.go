@@ -146,6 +146,7 @@ type IssuedCertificate struct {
 	Mount     string    `json:"mount"`
 	Serial    string    `json:"serial"`
 	Names     []string  `json:"names"` // DNS names, or IP addresses if there are no DNS names
+	DNSNames  []string  `json:"-"`     // unlike Names, without a common name that is no alternative name
 	NotBefore time.Time `json:"-"`
 	NotAfter  time.Time `json:"ends"`
 	Issuer    string    `json:"-"` // subject of the issuing CA
@@ -177,17 +178,19 @@ func (c *Client) ValidCertificates(mount string) []IssuedCertificate {
 	}
 	return ParallelMap(slices.Sorted(maps.Keys(valid)), func(serial string) IssuedCertificate {
 		entry := valid[serial]
-		return IssuedCertificate{mount, serial, c.namesOf(mount+"/cert/"+serial, entry), entry.NotBefore, entry.NotAfter, entry.Issuer}
+		names, dnsNames := c.namesOf(mount+"/cert/"+serial, entry)
+		return IssuedCertificate{mount, serial, names, dnsNames, entry.NotBefore, entry.NotAfter, entry.Issuer}
 	})
 }
 
 // namesOf returns the names of a listed certificate. It reads the full certificate if necessary,
 // because the list omits IP addresses and all DNS names after the fifth.
-func (c *Client) namesOf(path string, entry certificateListEntry) []string {
-	names := entry.DNSNames
-	if len(names) >= 5 {
-		names = c.readCertificate(path).DNSNames
+func (c *Client) namesOf(path string, entry certificateListEntry) (names, dnsNames []string) {
+	dnsNames = entry.DNSNames
+	if len(dnsNames) >= 5 {
+		dnsNames = c.readCertificate(path).DNSNames
 	}
+	names = slices.Clip(dnsNames)
 	if entry.CommonName != "" && !slices.Contains(names, entry.CommonName) {
 		names = append(names, entry.CommonName)
 	}
@@ -196,7 +199,7 @@ func (c *Client) namesOf(path string, entry certificateListEntry) []string {
 			names = append(names, ip.String())
 		}
 	}
-	return names
+	return names, dnsNames
 }
 
 // serialNumberPattern matches a serial number of at least two bytes. A single byte could be "ca",

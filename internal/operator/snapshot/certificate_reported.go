@@ -21,6 +21,20 @@ type storedCertificate struct {
 	revoked bool
 }
 
+// listedCertificates holds the certificates that OpenBao lists as valid. The keys have no host.
+type listedCertificates map[certificateRef]openbao.IssuedCertificate
+
+// find returns a certificate's DNS names and validity, or nil if the caller must read the certificate. The
+// list omits IP addresses, so it suffices only for a role that allows none. It does not suffice for a
+// certificate with a foreign name either, whose owner depends on all of its names.
+func (l listedCertificates) find(role *pkirole.Role, serial string) *x509.Certificate {
+	issued := l[certificateRef{mount: role.Mount, serial: serial}]
+	if len(issued.DNSNames) == 0 || role.AllowIPSANs || !allowsAllNames(role, issued.DNSNames) {
+		return nil
+	}
+	return &x509.Certificate{DNSNames: issued.DNSNames, NotBefore: issued.NotBefore, NotAfter: issued.NotAfter}
+}
+
 // lookUpReported reads reported certificates in parallel. The result omits those that OpenBao does not store.
 func lookUpReported(bao *openbao.Client, refs []certificateRef) map[certificateRef]storedCertificate {
 	hostOf := func(ref certificateRef) string { return ref.host }

@@ -89,9 +89,7 @@ func (r *reader) readAll(selected selection) {
 	r.HostPolicies = readSection(r.bao, selected.readPolicies)
 	r.readIdentities()
 	r.readBoots(lists.Filter(r.Hosts, r.needsBootExplained))
-	if paths := r.wantedSecretPaths(); len(paths) > 0 {
-		r.readSecrets(paths)
-	}
+	r.readWantedSecrets()
 	r.Keylime = AddAttestations(r.bao, r.Hosts)
 }
 
@@ -183,37 +181,6 @@ func (r *reader) readBoots(hosts []*Host) {
 	r.Boots = map[string]Section[[]*openbao.BootVerdict]{}
 	for i, h := range hosts {
 		r.Boots[h.Name] = sections[i]
-	}
-}
-
-func (r *reader) wantedSecretPaths() (paths []string) {
-	for _, h := range lists.Filter(r.Hosts, (*Host).CanRenew) {
-		for _, name := range h.WantedSecrets(r.file) {
-			paths = append(paths, fleet.HostSecretPath(h.Name, name), fleet.SharedSecretPath(name))
-		}
-	}
-	return paths
-}
-
-// readSecrets checks which secrets have a value. It never reads the values. The section keeps the
-// readable paths even if it has an error, and that error is a denial only if nothing else has failed.
-func (r *reader) readSecrets(paths []string) {
-	r.KV = r.bao.KV()
-	if r.KV == openbao.KVMissing || r.KV == openbao.KVVersion1 {
-		return
-	}
-	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
-	sections := openbao.ParallelMap(paths, func(path string) Section[openbao.SecretState] {
-		return readSection(r.bao, func(bao *openbao.Client) openbao.SecretState { return bao.SecretState(path) })
-	})
-	r.Secrets.Value = map[string]openbao.SecretState{}
-	for i, section := range sections {
-		switch {
-		case section.Err == nil:
-			r.Secrets.Value[paths[i]] = section.Value
-		case r.Secrets.Err == nil || !openbao.IsDenied(section.Err):
-			r.Secrets.Err = section.Err
-		}
 	}
 }
 

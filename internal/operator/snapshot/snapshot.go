@@ -74,7 +74,7 @@ type Snapshot struct {
 	CRLs           map[string]Section[*x509.RevocationList] // keyed by the issuer's path
 
 	KV      openbao.KV
-	Secrets Section[map[string]openbao.SecretState] // keyed by path below kv/
+	Secrets Section[map[string]openbao.SecretState] // keyed by path below kv/; see readWantedSecrets for omitted paths
 
 	Keylime *keylimestatus.Attestations // nil if the token may not read the records
 	Cluster Cluster
