@@ -90,6 +90,8 @@ var networkBenchmarks = map[string]*networkBenchmark{
 	traceSubcommand:       {scenarios.FleetSteps()[:2], traceAgent},
 	keylimeSubcommand:     newPollingBenchmark(1000, polling.Push),
 	keylimePullSubcommand: newPollingBenchmark(1000, polling.Pull),
+
+	keylimeAuditSubcommand: {scenarios.FleetSteps()[:2], measurePollAuditLog},
 }
 
 // newAgentBenchmark returns the agent benchmark. It samples the agent's memory after the given

@@ -220,7 +220,9 @@ var defaultSections = []section{
 		"Single hosts and the audit log",
 		"The built `omen` works on 1,000 simulated hosts, with two services each, seven stored certificates per service, and no Keylime. " +
 			"The node has the audit and telemetry settings of the [manual](../docs/production.md). A stub responds to SSH commands. Requests are counted in the audit log, and response bodies at a proxy. " +
-			"The host list is compared with that of a second server, which has as many hosts and the plugin of " + uncachedListCommit + ".",
+			"The host list is compared with that of a second server, which has as many hosts and the plugin of " + uncachedListCommit + ".\n\n" +
+			"The status timer has the token that the [manual](../docs/monitoring.md#check-the-whole-fleet-on-a-timer) creates. " +
+			"The polls are those of a real omen-agent and verifier, with 100 attested pull agents that do not change. A larger fleet needs less for each host.",
 		[]namedMetric{
 			{"apply_one_host_requests", atMost(80, "requests of `omen apply NAME`, with no new name")},
 			{"host_response_bytes_growth", atMost(1.1, "bytes that `omen host NAME` receives ÷ the same in a fleet a tenth as large")},
@@ -230,6 +232,12 @@ var defaultSections = []section{
 			{"audit_status_kb_per_host", noTarget("kB per host of the status timer, which runs 48 times a day")},
 			{"audit_check_in_kb", noTarget("kB of a check-in, about 35 times a day")},
 			{"audit_renewal_kb", noTarget("kB of a renewal, 1.6 times a day")},
+			{"audit_mb_per_host_day_secret", noTarget("MB per day of a host that fetches one shared secret")},
+			{"audit_check_in_kb_secret", noTarget("kB of that host's check-in, 160 times a day")},
+			{"audit_keylime_over_plain", atMost(1.1, "audit bytes per host and day with Keylime's polls ÷ without, computed from the next row")},
+			{"audit_poll_kb", noTarget("kB of a poll for all hosts, 1,440 times a day")},
+			{"status_cpu_over_reads", atMost(2.2, "CPU time of `omen`, OpenBao and the plugin for the status timer ÷ the server's for reading each PKI role and identity")},
+			{"status_cpu_over_reads_secrets", atMost(2.5, "the same when each host has five shared secrets")},
 		},
 	},
 	{

@@ -5,17 +5,12 @@ package steady
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"slices"
 	"time"
 
 	"funlab.casa/omen/bench/load"
 	"funlab.casa/omen/internal/operator/openbao"
 )
-
-// statusInterval is the interval of omen-status.timer.
-const statusInterval = 30 * time.Minute
 
 // A costRun holds the fleets and the results of [MeasureCost].
 type costRun struct {
@@ -24,7 +19,7 @@ type costRun struct {
 	metrics      map[string]float64
 }
 
-// MeasureCost measures the commands about one host, the plugin's host list and the audit log, in a
+// MeasureCost measures the commands about one host and the plugin's host list, in a
 // fleet of o.Hosts hosts. The binary releasedPlugin must also report o.Version.
 func MeasureCost(ctx context.Context, o Options, releasedPlugin string) (_ map[string]float64, err error) {
 	c := costRun{metrics: map[string]float64{}}
@@ -44,7 +39,7 @@ func MeasureCost(ctx context.Context, o Options, releasedPlugin string) (_ map[s
 
 	// The approval is last, because it adds a host that never joins.
 	for _, step := range []func(context.Context) error{
-		c.measureHostList, c.measureHost, c.measureApply, c.measureAuditLog, c.measureApprove,
+		c.measureHostList, c.measureHost, c.measureApply, c.measureApprove,
 	} {
 		if err := step(ctx); err != nil {
 			return nil, err
@@ -109,42 +104,4 @@ func (l *lifecycle) hostListCPUTime(ctx context.Context) (time.Duration, error) 
 	}
 	after, err := load.CPUTime(l.cluster)
 	return (after - before) / time.Duration(lists), err
-}
-
-// measureAuditLog multiplies the audit bytes of each recurring activity by its daily frequency.
-func (c *costRun) measureAuditLog(ctx context.Context) error {
-	l := c.large
-	sample := l.hosts[:len(l.hosts)/sizeFactor]
-	onSample := func(run func(*host, context.Context) error) func(context.Context) error {
-		return func(ctx context.Context) error {
-			return forEach(ctx, sample, func(ctx context.Context, _ int, h *host) error { return run(h, ctx) })
-		}
-	}
-	for _, activity := range []struct {
-		metric   string
-		interval time.Duration
-		hosts    int
-		run      func(context.Context) error
-	}{
-		{"audit_status_kb_per_host", statusInterval, len(l.hosts), l.runStatusTimer},
-		{"audit_check_in_kb", checkInInterval, len(sample), onSample((*host).checkIn)},
-		{"audit_renewal_kb", renewalInterval, len(sample), onSample((*host).renew)},
-	} {
-		before, err := os.Stat(l.node.AuditFile())
-		if err != nil {
-			return err
-		}
-		if err := activity.run(ctx); err != nil {
-			return fmt.Errorf("%s: %w", activity.metric, err)
-		}
-		after, err := os.Stat(l.node.AuditFile())
-		if err != nil {
-			return err
-		}
-		kB := float64(after.Size()-before.Size()) / 1000 / float64(activity.hosts)
-		timesPerDay := 24 / activity.interval.Hours()
-		c.metrics[activity.metric] = kB
-		c.metrics["audit_mb_per_host_day"] += kB * timesPerDay / 1000
-	}
-	return nil
 }

@@ -72,18 +72,6 @@ func (l *lifecycle) countRequests(ctx context.Context, input string, args ...str
 	return trace.requests(name), err
 }
 
-// runStatusTimer runs the command of omen-status.service. It uses that service's kind of token,
-// because each audit entry describes the token.
-func (l *lifecycle) runStatusTimer(ctx context.Context) error {
-	token, err := l.node.Write(ctx, "auth/token/create-orphan", map[string]any{"policies": []string{"omen-status"}, "period": "720h"})
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, l.options.Omen, "status", "--quiet", "--renew-token")
-	cmd.Env = []string{"BAO_TOKEN=" + token.Auth.ClientToken}
-	return l.runCommand(cmd, "status", 0)
-}
-
 func (c *costRun) measureHost(ctx context.Context) error {
 	small, err := c.small.hostResponseBytes(ctx)
 	if err != nil {
