@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
@@ -97,6 +98,11 @@ func describeClearedFailure(p *plan.Plan, step *plan.Step, record keylimestate.R
 // WarnAboutMissingConditions warns about each named host for which OpenBao does not enforce the file's
 // login_key or require_attestation. file may be nil.
 func WarnAboutMissingConditions(p *plan.Plan, file *fleet.Fleet, names []string) {
+	readAttestations := sync.OnceValues(func() (*keylimestatus.Attestations, error) {
+		bao := p.Bao.Child()
+		records := bao.Keylime()
+		return keylimestatus.NewAttestations(records), bao.Err()
+	})
 	for _, name := range names {
 		h := file.Find(name)
 		if h == nil {
@@ -109,8 +115,12 @@ func WarnAboutMissingConditions(p *plan.Plan, file *fleet.Fleet, names []string)
 				missing = append(missing, "login_key")
 			}
 		}
-		if planner.RequiresAttestation(h) && keylimestatus.NewAttestations(bao.Keylime()).Requirement(name) == nil {
-			missing = append(missing, "require_attestation")
+		if planner.RequiresAttestation(h) {
+			attestations, err := readAttestations()
+			bao.Fail(err)
+			if attestations.Requirement(name) == nil {
+				missing = append(missing, "require_attestation")
+			}
 		}
 		if err := bao.Err(); err != nil {
 			p.Warnf("cannot tell whether %s is in force for %s: %v", strings.Join(missing, " or "), name, err)

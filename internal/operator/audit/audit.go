@@ -60,7 +60,6 @@ type auditor struct {
 	policies      map[string]openbao.Rules
 	routes        []route
 	routePrefixes []string // prefixes that form a route with any final path segment
-	routesByPath  map[string][]route
 }
 
 // Run looks for ways in which other users or hosts can get certificates for a host's names. It
