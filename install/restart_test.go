@@ -279,6 +279,41 @@ func TestRestartRespectsStateOfService(t *testing.T) {
 	})
 }
 
+func TestUnitIsReloadedOnceForAllItsCertificates(t *testing.T) {
+	withHook := func(f *serviceFixture) { f.svc.reload.Command = []string{"/bin/hook"} }
+	for name, tc := range map[string]struct {
+		first, others serviceEdit
+		want          int
+	}{
+		"own reload":             {unchanged, unchanged, 1},
+		"hooks":                  {withHook, withHook, 16},
+		"a hook comes first":     {withHook, unchanged, 2},
+		"hooks follow":           {unchanged, withHook, 16},
+		"the first reload fails": {failingAction, unchanged, 2},
+	} {
+		scheduler := newRestartScheduler(time.Hour)
+		reloads := 0
+		for i := range 16 {
+			f := newServiceFixture(t)
+			f.change.scheduler = scheduler
+			reloadable(f)
+			if i == 0 {
+				tc.first(f)
+			} else {
+				tc.others(f)
+			}
+			// A rollback reloads only the services that count as restarted.
+			if restarted, _, _ := restartService(t.Context(), f.hs, f.change, f.svc); !restarted {
+				t.Errorf("%s: certificate %d does not count as loaded", name, i)
+			}
+			reloads += len(f.actions)
+		}
+		if reloads != tc.want {
+			t.Errorf("%s: got %d reloads, want %d", name, reloads, tc.want)
+		}
+	}
+}
+
 func TestServiceThatCannotStartIsNotRestarted(t *testing.T) {
 	plan := func(ctx context.Context, f *serviceFixture) (err error) {
 		if f.change.restartBlocked, err = checkRestarts(ctx, f.hs, f.change); err != nil {

@@ -34,11 +34,20 @@ const (
 // may be waiting for this process.
 var errStarting = errors.New("the service is starting")
 
+// unitReloads holds the time at which each unit's own reload has begun, if that has succeeded. Such a reload
+// has loaded every secret that changed earlier. A reload command may do more, so it runs for each secret.
+type unitReloads map[string]service.MonotonicTime
+
+func usesUnitsOwnReload(secret *config.Secret) bool {
+	return secret.Service.Action == config.ActionReload && len(secret.Service.Reload) == 0
+}
+
 // ReloadServices reloads or restarts the services whose secrets have changed, including changes made
 // by an earlier process. The next call retries any service that fails.
 func (m *Manager) ReloadServices(ctx context.Context) (err error) {
+	reloads := unitReloads{}
 	for _, secret := range m.Config.Secrets {
-		reloadErr := m.reloadService(ctx, &secret)
+		reloadErr := m.reloadService(ctx, &secret, reloads)
 		if errors.Is(reloadErr, errStarting) || ctx.Err() != nil {
 			continue
 		}
@@ -49,7 +58,7 @@ func (m *Manager) ReloadServices(ctx context.Context) (err error) {
 	return err
 }
 
-func (m *Manager) reloadService(ctx context.Context, secret *config.Secret) error {
+func (m *Manager) reloadService(ctx context.Context, secret *config.Secret, reloads unitReloads) error {
 	if secret.Service.Action == config.ActionNone {
 		return nil
 	}
@@ -83,7 +92,7 @@ func (m *Manager) reloadService(ctx context.Context, secret *config.Secret) erro
 	defer cancel(nil)
 	timer := time.AfterFunc(reloadTimeout, func() { cancel(fmt.Errorf("not finished after %s", reloadTimeout)) })
 	defer timer.Stop()
-	return m.withLock(ctx, ServicesLockFile, func() error { return m.reloadIfPending(ctx, secret, svc) })
+	return m.withLock(ctx, ServicesLockFile, func() error { return m.reloadIfPending(ctx, secret, svc, reloads) })
 }
 
 // serviceStatus returns the status of a service. It returns errStarting if the service is starting,
@@ -98,14 +107,14 @@ func serviceStatus(ctx context.Context, svc service.Controller) (service.Status,
 
 // reloadIfPending reloads a service unless another process has already done so, and then clears the
 // pending change. A newer change that arrives in the meantime stays pending.
-func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, svc service.Controller) error {
+func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, svc service.Controller, reloads unitReloads) error {
 	p, _, err := m.readProgress(secret.Name)
 	if err != nil || p.PendingSince == 0 || p.Writing {
 		return err
 	}
 	needed, err := m.needsReload(ctx, secret, svc, p)
 	if err == nil && needed {
-		err = m.runServiceAction(ctx, secret, svc, p)
+		err = m.runServiceActionOnce(ctx, secret, svc, p, reloads)
 	}
 	if err != nil && p.DroppedKeys != "" {
 		return errhint.Errorf(`the service may need the dropped keys. See "Restore an earlier value" in /usr/share/doc/omen/docs/secrets.md`,
@@ -162,6 +171,26 @@ func (m *Manager) hasCommandFailedSince(ctx context.Context, secret *config.Secr
 		return false, err
 	}
 	return errors.As(command.Outcome(ctx, m.Root), new(*service.ReloadError)), nil
+}
+
+// runServiceActionOnce is like runServiceAction, but does not repeat a unit's own reload for another secret.
+func (m *Manager) runServiceActionOnce(ctx context.Context, secret *config.Secret, svc service.Controller, p deliveryProgress, reloads unitReloads) error {
+	if !usesUnitsOwnReload(secret) {
+		return m.runServiceAction(ctx, secret, svc, p)
+	}
+	isLoaded := reloads[svc.Name()] > p.PendingSince && svc.Alive(ctx) == nil
+	switch {
+	case isLoaded && p.DroppedKeys != "": // needs the longer wait
+		return checkStillRunning(ctx, secret, svc, p)
+	case isLoaded:
+		return nil
+	}
+	start := service.Now()
+	if err := m.runServiceAction(ctx, secret, svc, p); err != nil {
+		return err
+	}
+	reloads[svc.Name()] = start
+	return nil
 }
 
 // runServiceAction reloads or restarts a service as configured, and checks that it keeps running.

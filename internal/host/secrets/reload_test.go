@@ -5,6 +5,7 @@ package secrets
 import (
 	"context"
 	"errors"
+	"math"
 	"os"
 	"strings"
 	"testing"
@@ -93,9 +94,39 @@ func TestServiceIsRestartedOnlyIfItNeedsNewValue(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := tc.changes.newFixture(t)
-			err := f.reloadIfPending(t.Context(), f.secret, &tc.service)
+			err := f.reloadIfPending(t.Context(), f.secret, &tc.service, unitReloads{})
 			if tc.service.action != tc.wantAction || (f.pending() != "") != tc.wantPending {
 				t.Errorf("%s: got the action %q and the pending change %q: %v", name, tc.service.action, f.pending(), err)
+			}
+		})
+	}
+}
+
+func TestUnitIsReloadedOnceForSecretsThatChangeTogether(t *testing.T) {
+	const earlier, later = 1, math.MaxInt64
+	for name, tc := range map[string]struct {
+		changedAt service.MonotonicTime
+		command   []string
+		actionErr error
+		want      int
+	}{
+		"own reload":               {changedAt: earlier, want: 1},
+		"changed after the reload": {changedAt: later, want: 10},
+		"reload fails":             {changedAt: earlier, actionErr: errors.New("failed"), want: 10},
+		"command":                  {changedAt: earlier, command: []string{"/bin/hook"}, want: 10},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			svc := &fakeService{activity: service.Running, actionErr: tc.actionErr}
+			reloads := unitReloads{}
+			for range 10 {
+				f := changes{withProgress(deliveryProgress{PendingSince: tc.changedAt})}.newFixture(t)
+				f.secret.Service = config.SecretService{Action: config.ActionReload, Reload: tc.command}
+				if err := f.reloadIfPending(t.Context(), f.secret, svc, reloads); (f.pending() != "") != (tc.actionErr != nil) {
+					t.Errorf("%s: got the pending change %q: %v", name, f.pending(), err)
+				}
+			}
+			if got := strings.Count(svc.action, config.ActionReload); got != tc.want {
+				t.Errorf("%s: got %d reloads, want %d", name, got, tc.want)
 			}
 		})
 	}
@@ -222,7 +253,7 @@ func TestUnitThatFailedCommandStoppedIsStarted(t *testing.T) {
 		f.secret.Service.Action = config.ActionReload
 		f.secret.Service.Reload = []string{"/bin/false"}
 		svc := &fakeService{activity: service.Running, stopsAtReload: stops, actionErr: &service.ReloadError{Err: os.ErrInvalid}}
-		if err := f.reloadIfPending(t.Context(), f.secret, svc); err == nil || svc.action != want {
+		if err := f.reloadIfPending(t.Context(), f.secret, svc, unitReloads{}); err == nil || svc.action != want {
 			t.Errorf("stops: %t: got the actions %q and the error %v", stops, svc.action, err)
 		}
 	}
