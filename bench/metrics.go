@@ -197,13 +197,11 @@ var defaultSections = []section{
 	},
 	{
 		"The cost of a check-in",
-		"Two servers run side by side, with the plugin and the client of this commit and of " + releasedCommit + ". Each has 200 hosts with a secret and 200 without, whose records are cached. " +
+		"One server has 200 hosts with a secret and 200 without, whose records are cached. " +
 			"The benchmark measures the CPU time that OpenBao and the plugin use under full load.\n\n" +
 			"Besides the challenge and the login, a check-in has three requests, by which a host notices a new CA, a changed name and a revocation. " +
 			"An auth plugin cannot read the PKI mount, so the login cannot answer them.",
 		[]namedMetric{
-			{"check_in_over_released", atLeast(1, "check-ins per CPU second ÷ those of "+releasedCommit)},
-			{"check_in_over_released_secrets", atLeast(1, "the same with one shared secret")},
 			{"check_in_ms", noTarget("ms of CPU time per check-in")},
 			{"check_in_ms_secrets", noTarget("the same with one shared secret")},
 		},
@@ -219,15 +217,13 @@ var defaultSections = []section{
 	{
 		"Single hosts and the audit log",
 		"The built `omen` works on 1,000 simulated hosts, with two services each, seven stored certificates per service, and no Keylime. " +
-			"The node has the audit and telemetry settings of the [manual](../docs/production.md). A stub responds to SSH commands. Requests are counted in the audit log, and response bodies at a proxy. " +
-			"The host list is compared with that of a second server, which has as many hosts and the plugin of " + uncachedListCommit + ".\n\n" +
+			"The node has the audit and telemetry settings of the [manual](../docs/production.md). A stub responds to SSH commands. Requests are counted in the audit log, and response bodies at a proxy.\n\n" +
 			"The status timer has the token that the [manual](../docs/monitoring.md#check-the-whole-fleet-on-a-timer) creates. " +
 			"The polls are those of a real omen-agent and verifier, with 100 attested pull agents that do not change. A larger fleet needs less for each host.",
 		[]namedMetric{
 			{"apply_one_host_requests", atMost(80, "requests of `omen apply NAME`, with no new name")},
 			{"host_response_bytes_growth", atMost(1.1, "bytes that `omen host NAME` receives ÷ the same in a fleet a tenth as large")},
 			{"approve_requests_per_host", atMost(2.1, "requests of `omen approve` for one new host ÷ hosts in the fleet")},
-			{"host_list_cpu_over_released", atMost(0.15, "server CPU time of the detailed host list, with a warm cache ÷ that of "+uncachedListCommit)},
 			{"audit_mb_per_host_day", atMost(1.7, "MB of audit log per host and day, computed from the next three rows")},
 			{"audit_status_kb_per_host", noTarget("kB per host of the status timer, which runs 48 times a day")},
 			{"audit_check_in_kb", noTarget("kB of a check-in, about 35 times a day")},

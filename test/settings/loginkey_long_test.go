@@ -50,7 +50,7 @@ func testDefaultLoginKey(f *fixture) {
 	h := f.newHost()
 	f.apply(h.fleetTable())
 	h.wantOnlyRootAdmitted()
-	f.runAsOperator(0, "omen import -f imported.toml && ! grep login_key imported.toml")
+	f.runAsOperator(0, "omen import -f default-key.toml && ! grep login_key default-key.toml")
 
 	// The intruder's key is in /var/lib/omen-agent, because /etc/omen-agent looks empty and read-only to the intruder.
 	asIntruder := `unshare --mount sh -ec 'mkdir -p /run/intruder; cp -a /etc/omen-agent /run/intruder/etc.$$; rm /run/intruder/etc.$$/login.key

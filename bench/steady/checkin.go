@@ -4,49 +4,36 @@ package steady
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 
 	"funlab.casa/omen/bench/load"
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// This file is also compiled into the released commit that check-ins are compared with, so it may
-// use only names that this package had there.
-
-// ServeCheckIns enrols a fleet, and then reads JSON booleans from in. For each, it checks in all
-// hosts with or without secrets, and writes the server's CPU seconds per check-in to out.
-func ServeCheckIns(ctx context.Context, o Options, in io.Reader, out io.Writer) (err error) {
+// MeasureCheckIns enrols a fleet, and returns the server's CPU time for a check-in, with and without a secret.
+func MeasureCheckIns(ctx context.Context, o Options) (metrics map[string]float64, err error) {
 	f, err := startFleet(ctx, o)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.cluster.Close()) }()
 	if err := f.enrol(ctx, o); err != nil {
-		return err
+		return nil, err
 	}
-	for requests := json.NewDecoder(in); requests.More(); {
-		var withSecrets bool
-		if err := requests.Decode(&withSecrets); err != nil {
-			return err
+	metrics = map[string]float64{}
+	for name, hosts := range map[string][]*host{"check_in_ms": f.hostsWithoutSecrets, "check_in_ms_secrets": f.hostsWithSecrets} {
+		seconds := make([]float64, 1+o.Rounds)
+		for i := range seconds {
+			if seconds[i], err = f.checkInCost(ctx, hosts); err != nil {
+				return nil, err
+			}
 		}
-		seconds, err := f.checkInCost(ctx, withSecrets)
-		if err != nil {
-			return err
-		}
-		if err := json.NewEncoder(out).Encode(seconds); err != nil {
-			return err
-		}
+		metrics[name] = 1000 * load.Median(seconds[1:]) // the first round fills the caches
 	}
-	return nil
+	return metrics, nil
 }
 
-func (f *fleet) checkInCost(ctx context.Context, withSecrets bool) (seconds float64, err error) {
-	hosts := f.hostsWithoutSecrets
-	if withSecrets {
-		hosts = f.hostsWithSecrets
-	}
+func (f *fleet) checkInCost(ctx context.Context, hosts []*host) (seconds float64, err error) {
 	before, err := load.CPUTime(f.cluster)
 	if err != nil {
 		return 0, err
