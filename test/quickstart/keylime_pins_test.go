@@ -92,7 +92,7 @@ func (e *keylimeEnv) checkOverridesBeforeFirstPin(n keylimeNode, uuid string) {
 	n.mustRun(removePins)
 	previous := n.mainPID(debian.KeylimeAgentService)
 	n.waitForOutput("omen-agent renew 2>&1", "refusing to restart")
-	n.waitForOutput("omen-agent status", `(?i)critical.*agent.conf.d/60-user.conf sets run_as`)
+	n.waitForOutput("omen-agent status", `(?is)critical.*agent.conf.d/60-user.conf sets run_as`)
 	e.waitForAttestations(uuid)
 	if n.mainPID(debian.KeylimeAgentService) != previous {
 		e.t.Fatal("the Keylime agent has restarted")
