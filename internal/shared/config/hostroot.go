@@ -58,12 +58,13 @@ func (h hostRoot) evalPathCondition(entry string) (expanded string, hasCondition
 	if condition == nil {
 		return entry, false, true
 	}
-	matches, err := filepath.Glob(string(h) + condition[1])
+	root := strings.TrimSuffix(string(h), "/") // the condition begins with a slash
+	matches, err := filepath.Glob(root + condition[1])
 	if err != nil || len(matches) != 1 {
 		return "", true, false
 	}
 	var wildcardParts []string
-	parts := strings.Split(strings.TrimPrefix(matches[0], string(h)), "/")
+	parts := strings.Split(strings.TrimPrefix(matches[0], root), "/")
 	for i, part := range strings.Split(condition[1], "/") {
 		if strings.Contains(part, "*") {
 			wildcardParts = append(wildcardParts, parts[i])

@@ -26,3 +26,14 @@ func TestInstalledServicesHaveTheirProfilesActions(t *testing.T) {
 		t.Errorf("Redis reloads with %q", got)
 	}
 }
+
+// The root of a real host is "/", which also ends in a slash.
+func TestInstalledServicesAcceptRootWithTrailingSlash(t *testing.T) {
+	root := t.TempDir()
+	must.OK(t, os.MkdirAll(filepath.Join(root, "etc/postgresql/15/main"), 0o755))
+	must.OK(t, os.MkdirAll(filepath.Join(root, "etc/systemd/system"), 0o755))
+	must.OK(t, os.WriteFile(filepath.Join(root, "etc/systemd/system/postgresql@.service"), []byte("[Service]\n"), 0o644))
+	if got := InstalledServices(root+"/", "")["postgresql"].Unit; got != "postgresql@15-main.service" {
+		t.Errorf("got the unit %q", got)
+	}
+}
