@@ -179,6 +179,9 @@ func checkProcessesForLeaks(t *testing.T, h *testnet.Host, secrets []sensitiveVa
 	}
 }
 
+// pinsPattern matches a file that only the host of a Keylime agent has.
+const pinsPattern = `/var/lib/omen-agent/keylime/agent-pins\.conf`
+
 // fileModeRules lists the paths that omen-agent may create, with their expected modes and owners.
 // The owner "K" stands for the UID of the user keylime.
 var fileModeRules = []struct{ path, mode, owner string }{
@@ -192,6 +195,7 @@ var fileModeRules = []struct{ path, mode, owner string }{
 	{`/var/lib/omen-agent/keylime`, "drwx--x--x", "0"},
 	{`/var/lib/omen-agent/keylime/current`, "Lrwxrwxrwx", "0"},
 	{`/var/lib/omen-agent/keylime/found`, "-rw-------", "0"},
+	{pinsPattern, "-rw-r--r--", "0"},
 	{`/var/lib/omen-agent/keylime/gen-[0-9]{6}`, "drwx--x--x", "0"},
 	{`/var/lib/omen-agent/keylime/gen-[0-9]{6}/\.omen-manifest`, "-rw-------", "0"},
 	{`/var/lib/omen-agent/keylime/gen-[0-9]{6}/[a-z-]+\.crt`, "-rw-r--r--", "0"},
@@ -228,8 +232,8 @@ func TestManagedFileModesAndOwners(t *testing.T) {
 			}
 		}
 		for i, modeRule := range fileModeRules {
-			if !matched[i] {
-				t.Errorf("%s: no file matches %s", h.Name, modeRule.path)
+			if wantsMatch := modeRule.path != pinsPattern || h == env.Auth; matched[i] != wantsMatch {
+				t.Errorf("%s: a file matches %s: %t", h.Name, modeRule.path, matched[i])
 			}
 		}
 	}

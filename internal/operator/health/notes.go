@@ -9,7 +9,7 @@ import (
 
 // hostNotes has the message for each kind of note in a host's report.
 var hostNotes = map[string]string{
-	alarm.NoteUnconfined: "omen-agent does not confine the Keylime agent.",
+	alarm.NoteUnconfined: "Omen does not confine the Keylime agent.",
 	alarm.NoteLeafOnly:   "A service sends no intermediate CA, so clients that trust only the root reject it.",
 	alarm.NoteDroppedKey: "The latest value of a secret has lost a key, which its service may need at the next start. This note ends with the secret's next change, or the next boot.",
 	alarm.NoteOtherJob:   "Another job, such as an old renewal timer, may overwrite the certificates.",
