@@ -29,6 +29,8 @@ type fixture struct {
 	state  State
 	seals  int
 	tpmErr error
+
+	mountUUID string // of kv/; if it is empty, OpenBao cannot identify the mount
 }
 
 func newFixture(t *testing.T) *fixture {

@@ -26,9 +26,13 @@ func (r *reader) checkNotOlder(name, kvPath string, values bao.Values) error {
 		"%s %w, as after a restore; the files are kept", kvPath, errOlderValue)
 }
 
-// lastCreated returns when OpenBao stored the value that this host has from kvPath, or the zero time.
+// lastCreated returns when OpenBao stored the value that this host has from kvPath, or the zero time. A
+// restore keeps the mount's UUID. The same path in another mount, as after a move to another OpenBao, is
+// another secret.
 func (r *reader) lastCreated(name, kvPath string) time.Time {
-	if previous := r.previous[name]; previous.Path == kvPath {
+	previous := r.previous[name]
+	isOtherMount := previous.Mount != "" && r.mountOf(name) != previous.Mount
+	if previous.Path == kvPath && !isOtherMount {
 		return previous.Created
 	}
 	return time.Time{}

@@ -33,6 +33,7 @@ func TestSyncKeepsValueIfItsPathReturnsAnOlderOne(t *testing.T) {
 		record.Path = "kv/shared/wifi"
 		f.state.setRecord("wifi", record)
 	}
+	inMount := func(uuid string) func(*fixture) { return func(f *fixture) { f.mountUUID = uuid } }
 	for name, tc := range map[string]struct {
 		changes   changes
 		want      string
@@ -49,6 +50,9 @@ func TestSyncKeepsValueIfItsPathReturnsAnOlderOne(t *testing.T) {
 		"after a deletion":       {changes{newer, deleted, restored}, "restored", false},
 		"nothing to keep":        {changes{newer, deleteCopy, reboot, restored}, "restored", false},
 		"another path":           {changes{newer, useOtherPath, restored}, "restored", false},
+		"same mount":             {changes{inMount("a"), newer, restored}, "newer", true},
+		"unidentified mount":     {changes{inMount("a"), newer, inMount(""), restored}, "newer", true},
+		"another mount":          {changes{inMount("a"), newer, inMount("b"), restored}, "restored", false},
 		"no recorded time":       {changes{restored}, "restored", false},
 		"value without a time":   {changes{newer, respond(http.StatusOK, `{"data": {"data": {"psk": "next"}}}`)}, "next", false},
 		"clock that was ahead":   {changes{serve("psk", "newer", -24*time.Hour), writeNow}, "next", false},

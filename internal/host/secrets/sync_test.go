@@ -20,7 +20,10 @@ func (f *fixture) newLogin(status int, body string) Login {
 	t := f.t
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/sys/internal/ui/mounts/kv" {
-			w.WriteHeader(http.StatusInternalServerError)
+			if f.mountUUID == "" {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+			fmt.Fprintf(w, `{"data": {"path": "kv/", "type": "kv", "uuid": %q, "options": {"version": "2"}}}`, f.mountUUID)
 			return
 		}
 		w.WriteHeader(status)
