@@ -45,7 +45,7 @@ func (d *configDir) preserveBackup() error {
 		if err != nil {
 			return err
 		}
-		if err := os.Chmod(joinDir.ProcPath(backupName), os.FileMode(configMode(backup.Mode))); err != nil {
+		if err := os.Chmod(joinDir.ProcPath(backupName), os.FileMode(configMode(backup.Mode))); err != nil { //nolint:gosec // the name is a constant in an open directory
 			return err
 		}
 		if err := joinDir.RenameInto(backupName, d.Dir, name); err != nil {
