@@ -25,7 +25,7 @@ type loginKeyRecord struct {
 	OnlyInBoot *uint32 `json:"only_in_boot,omitempty"`
 }
 
-// loginKeyOrigin says how a login key was recorded. The last two values mark a default key, which ends
+// loginKeyOrigin is the source of a recorded login key. The last two values mark a default key, which ends
 // when the host gets another TPM.
 type loginKeyOrigin string
 

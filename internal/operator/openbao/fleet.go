@@ -87,7 +87,7 @@ type Lock struct {
 	BusyUntil string `json:"busy_until"`    // empty if the lock is free
 	Digest    string `json:"join_document"` // SHA-256 digest of the current join document
 
-	// RecordsLoginKeys is false if the plugin is too old for a current omen-agent. It is no part of the lock,
+	// RecordsLoginKeys is false if the plugin is too old for a current omen-agent. It is not part of the lock,
 	// but comes with the same response.
 	RecordsLoginKeys bool `json:"records_login_keys"`
 }

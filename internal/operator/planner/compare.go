@@ -7,10 +7,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
@@ -47,7 +49,8 @@ type Options struct {
 // and means that the file requests something that this OpenBao cannot provide.
 func Compare(f *fleet.Fleet, observed *Observed, o Options) (*Diff, error) {
 	c := &comparison{
-		fleet: f, observed: observed, options: o, claimOwners: map[fleet.Claim]*fleet.Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*fleet.Host{},
+		loginKeyOwners: sync.OnceValue(observed.LoginKeyOwners),
+		fleet:          f, observed: observed, options: o, claimOwners: map[fleet.Claim]*fleet.Host{}, managedRoles: map[string][]string{}, byPreviousName: map[string]*fleet.Host{},
 		diff: &Diff{Hosts: []*HostDiff{}, Warnings: []string{}, Drifts: []*Drift{}, Unreported: []string{}},
 	}
 	for _, h := range f.Hosts {
@@ -98,6 +101,8 @@ type comparison struct {
 	byPreviousName map[string]*fleet.Host      // renamed hosts, keyed by their previous name
 	neededDomains  []string                    // cached result of [comparison.findNeededDomains]
 	rootChecks     map[string]RootCheck        // keyed by PKI mount
+
+	loginKeyOwners func() map[loginkey.Public][]string // caches [Observed.LoginKeyOwners]
 }
 
 // checkServers verifies that each server address in the file is one of the addresses that this

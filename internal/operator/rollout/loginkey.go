@@ -101,8 +101,10 @@ func (a *applier) tryLoginKey(bao *openbao.Client, d *planner.HostDiff, r *Resul
 
 // claimLoginKey returns the host that a key belongs to, which is h unless another has had the key first.
 func (a *applier) claimLoginKey(h *fleet.Host, key loginkey.Public) (owner string) {
-	if others := a.observed.OtherHostsWithLoginKey(h, key); len(others) > 0 {
-		return others[0]
+	for _, name := range a.observed.LoginKeyOwners()[key] {
+		if name != h.Name && name != h.PreviousName {
+			return name
+		}
 	}
 	first, _ := a.newLoginKeys.LoadOrStore(key, h.Name)
 	return fmt.Sprint(first)
