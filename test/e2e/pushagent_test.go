@@ -6,6 +6,7 @@ package e2e_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -123,10 +124,27 @@ func recoverFromViolation(ctx context.Context, t *testing.T, s pushServer, h pus
 	checkAgentOutput(ctx, t, s.Host, "verify", 8, "attestation failed", update)
 
 	t.Log("rebooted, and added again")
-	must.OK(t, h.agent.Reboot(ctx))
+	rebootAndAwaitActivation(ctx, t, h)
 	must.Get(s.MustRun(ctx, "sh", "-c", update+" --runtime-policy "+pushPolicyFile))(t)
 	s.waitForVerdict(ctx, t, probe.VerdictAttested)
 	checkAgentOutput(ctx, t, s.Host, "verify", 0)
+}
+
+// rebootAndAwaitActivation reboots the host, and waits until its Keylime agent has registered again. The
+// registrar hides an agent between the registration and the activation, so the tenant would not find it.
+func rebootAndAwaitActivation(ctx context.Context, t *testing.T, h pushHost) {
+	t.Helper()
+	activations := func() int {
+		return strings.Count(string(must.Get(h.ReadFile(testnet.KeylimeAgentLog))(t)), testnet.AgentUUID+" activated")
+	}
+	before := activations()
+	must.OK(t, h.agent.Reboot(ctx))
+	must.OK(t, wait.Poll(ctx, func(context.Context) error {
+		if activations() == before {
+			return errors.New("the Keylime agent has not registered since the reboot")
+		}
+		return nil
+	}))
 }
 
 // execStartPre runs omen-agent's systemd generator, and returns the ExecStartPre= command that it
