@@ -58,6 +58,9 @@ func TestUpgradePage(t *testing.T) {
 		t.Error("the upgrade has renewed the certificate")
 	}
 
+	// The notes on older builds require this for a build without login keys.
+	f.bao.WriteFile("/root/fleet.toml", fleetFile+"login_key = false\n")
+	f.bao.mustRun("omen apply --yes")
 	runPage(t, module, page{path: "docs/upgrade.md#downgrade"}, f.bao, f.web)
 	if output := f.bao.mustRun(versions); strings.Count(output, "v0.2.0") != 3 {
 		t.Errorf("versions after the downgrade:\n%s", output)
