@@ -18,6 +18,7 @@ import (
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/termtest"
 )
 
@@ -107,6 +108,9 @@ func TestProgressIsLoggedWithoutTerminal(t *testing.T) {
 
 // The test runs "omen-agent renew" on a pseudo-terminal, with a missing TPM.
 func TestRenewClearsProgressOnError(t *testing.T) {
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
 	master, terminal := openTerminal(t)
 	dir := t.TempDir()
 	root, _, err := newRootAndLeaf()
