@@ -85,9 +85,9 @@ func TestLoginKeyThroughUpgradeLossAndRestore(t *testing.T) {
 func (f releasedFleet) checkNoteAboutSiteKeylimeAgent() {
 	const unit = "/etc/systemd/system/keylime_agent.service"
 	const report = "systemctl daemon-reload && omen-agent report"
-	f.web.WriteFile(unit, "[Service]\nExecStart=/usr/bin/keylime_agent\n")
-	f.web.mustRun(report + " && test ! -e " + unit + ".d")
+	f.web.WriteFile(unit, "[Service]\nExecStart=/usr/bin/keylime_agent\n[Install]\nWantedBy=multi-user.target\n")
+	f.web.mustRun("systemctl enable keylime_agent && " + report + " && test ! -e " + unit + ".d")
 	f.bao.runAndMatch("10", "omen status", "note: web3: .*does not confine the Keylime agent")
-	f.web.mustRun("rm " + unit + " && " + report)
+	f.web.mustRun("systemctl disable keylime_agent && rm " + unit + " && " + report)
 	f.bao.runAndMatch("1", "omen status | grep confine")
 }

@@ -106,7 +106,7 @@ func (a *Agent) checkPins(ctx context.Context, s *State) Confinement {
 // checkPinsOfSiteAgent checks a Keylime agent that is not in agent.toml. omen-agent pins nothing there, because
 // the site has not handed the unit over.
 func (a *Agent) checkPinsOfSiteAgent(ctx context.Context) (result Confinement) {
-	units, err := keylimepins.InstalledUnits(ctx)
+	units, err := keylimepins.UnitsInUse(ctx)
 	if err != nil && statedir.MayExist(filepath.Join(a.root(), keylime.ConfigDir)) {
 		return Confinement{HasAgent: true, Err: err}
 	}

@@ -56,6 +56,29 @@ func TestAgentIsPinnedWithoutLoginKey(t *testing.T) {
 	}
 }
 
+func TestSiteAgentIsNotedOnlyIfInUse(t *testing.T) {
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
+	systemd := startWithEmptyEtc(t)
+	a := newKeylimeTestAgent(t, keylime.Tenant, "")
+	for _, tc := range []struct {
+		active, unitFile string
+		isNoted          bool
+	}{
+		{"inactive", "disabled", false},
+		{"inactive", "enabled", true},
+		{"active", "disabled", true},
+	} {
+		systemd.SetUnit("keylime_agent.service", systemdtest.Properties{
+			"ExecStart": command("/usr/bin/keylime_agent"), "ActiveState": tc.active, "UnitFileState": tc.unitFile,
+		})
+		if err := a.Confinement(t.Context(), new(State)).Err; (err != nil) != tc.isNoted {
+			t.Errorf("%s and %s: got %v", tc.active, tc.unitFile, err)
+		}
+	}
+}
+
 func TestRestartPinsAgentDespiteReadOnlyEtc(t *testing.T) {
 	if !nstest.EnterWithoutState(t) {
 		return

@@ -50,11 +50,12 @@ func Remove(ctx context.Context, root string) error {
 	return service.DaemonReload(ctx)
 }
 
-// InstalledUnits returns those of both Keylime agents' usual units that systemd has loaded.
-func InstalledUnits(ctx context.Context) (names []string, err error) {
+// UnitsInUse returns those of both Keylime agents' usual units that run, or that start at boot. Keylime's
+// packages may also install these units on a server that never starts them.
+func UnitsInUse(ctx context.Context) (names []string, err error) {
 	states, err := service.States(ctx, keylimeguard.UsualUnits())
 	for _, s := range states {
-		if s.Load == "loaded" {
+		if s.Load == "loaded" && (s.Enabled || s.Active != "inactive") {
 			names = append(names, s.Name)
 		}
 	}
