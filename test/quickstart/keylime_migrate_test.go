@@ -46,7 +46,9 @@ func (e *keylimeEnv) undoMigration(n keylimeNode, uuid string) {
 	e.t.Helper()
 	n.powerOff()
 	n.powerOn()
-	e.expect(0, "omen apply --yes --wait 3m "+n.name, `attested by Keylime \(policy "omen-kept-`)
+	e.mustRun("omen enable --yes " + n.name)
+	e.waitForKeylimeState(n, "attested")
+	e.expect(0, "omen host "+n.name, `\(policy "omen-kept-`)
 
 	e.followGuide(n, "Undo the migration")
 	e.expect(0, "omen remove --yes "+n.name)
