@@ -47,6 +47,17 @@ func TestOrdinaryServicesWaitOnlyForReaderWithoutUnit(t *testing.T) {
 	}
 }
 
+func TestSocketActivatedTPMDoesNotWaitForItsClient(t *testing.T) {
+	for path, want := range map[string]bool{"/run/tpm": false, "%t/tpm": false, "/run/other": true} {
+		root := t.TempDir()
+		writeUnitFiles(t, root, map[string]string{"etc/systemd/system/emulator.socket": "[Socket]\nListenStream=" + path + "\n"})
+		outDir := must.Get(runGeneratorInRoot(t, root, "[tpm]\ndevice = \"unix:/run/tpm\"\n"+secretWithoutUnit, nil))(t)
+		if got := strings.Contains(readDropIns(t, outDir), "Before=basic.target"); got != want {
+			t.Errorf("with a socket unit for %s, ordinary services wait: %t", path, got)
+		}
+	}
+}
+
 // cloudInitUnits has the ordering of cloud-init's units on Debian and Ubuntu.
 var cloudInitUnits = map[string]string{
 	"cloud-init-local.service": "DefaultDependencies=no\nWants=network-pre.target\nAfter=systemd-remount-fs.service\nBefore=network-pre.target sysinit.target\n",

@@ -29,7 +29,7 @@ func (p plan) dropIns() []dropIn {
 		{unitfile.Agent + ".d/50-order.conf", p.orderDropIn(p.earlyUnits...)},
 		{unitfile.Unseal + ".d/50-order.conf", p.orderDropIn() + textIf(p.holdsBoot, "Before="+basicTarget+"\n")},
 		{unitfile.Agent + ".d/50-sandbox.conf", serviceHeader + deviceLines + ifNeeded(privilegeProcesses, processAccessSettings) + ifNeeded(privilegeSignals, signalSettings) + grantedLine},
-		{unitfile.Unseal + ".d/50-sandbox.conf", serviceHeader + deviceLines + textIf(p.usesSocket, tpmSocketSettings)},
+		{unitfile.Unseal + ".d/50-sandbox.conf", serviceHeader + deviceLines + textIf(p.socket != "", tpmSocketSettings)},
 		{unitfile.Agent + ".d/60-start.conf", serviceHeader + ifNeeded(privilegeStart, noSandboxSettings)},
 	}, func(d dropIn) bool { return d.text == serviceHeader })
 }

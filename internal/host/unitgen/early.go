@@ -41,10 +41,11 @@ const basicTarget = "basic.target"
 // before the unseal unit is removed from p.consumers.
 //
 // It clears p.holdsBoot if the site has ordered the unseal unit after an ordinary service, such as
-// a software TPM.
+// a software TPM. It also does so if the TPM's socket activates a service, which would wait for
+// the unseal unit while that waits for its response.
 func (p *plan) resolveOrdering(root string) {
 	graph := readOrderGraph(root)
-	if graph.shortestPath(basicTarget, unitfile.Unseal) != nil {
+	if graph.shortestPath(basicTarget, unitfile.Unseal) != nil || graph.hasSocketUnitFor(p.socket) {
 		p.holdsBoot = false
 	}
 	p.companions = findCompanions(graph, p.consumers)

@@ -55,6 +55,24 @@ func (g *orderGraph) shortestPath(from, to string) []string {
 	return paths[to]
 }
 
+// hasSocketUnitFor reports whether a socket unit listens on path.
+func (g *orderGraph) hasSocketUnitFor(path string) bool {
+	if path == "" {
+		return false
+	}
+	for name := range g.files.paths {
+		if filepath.Ext(name) != ".socket" {
+			continue
+		}
+		for _, setting := range g.files.read(name) {
+			if setting.Key == "ListenStream" && filepath.Clean(expandSpecifiers(name, setting.Value)) == filepath.Clean(path) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // addUnit adds the ordering edges of a unit to the graph, unless they have already been added.
 func (g *orderGraph) addUnit(name string) {
 	name = g.files.canonicalName(name)
@@ -130,12 +148,12 @@ func parseUnitDeps(name string, settings []unitfile.Setting) *unitDeps {
 }
 
 // expandSpecifiers expands the systemd specifiers that are derived from the unit's name, such as %i
-// and %n, in value.
+// and %n, in value. It also expands %t, the runtime directory.
 func expandSpecifiers(name, value string) string {
 	if !strings.Contains(value, "%") {
 		return value
 	}
 	stem := strings.TrimSuffix(name, filepath.Ext(name))
 	prefix, instance, _ := strings.Cut(stem, "@")
-	return strings.NewReplacer("%i", instance, "%I", instance, "%p", prefix, "%P", prefix, "%n", name, "%N", stem).Replace(value)
+	return strings.NewReplacer("%i", instance, "%I", instance, "%p", prefix, "%P", prefix, "%n", name, "%N", stem, "%t", "/run").Replace(value)
 }

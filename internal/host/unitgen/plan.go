@@ -22,7 +22,7 @@ type plan struct {
 	holdsBoot     bool        // whether all ordinary services wait for the unseal unit
 	device        string      // TPM device node; "" if the TPM is a socket
 	deviceMissing bool        // whether the device node does not exist yet
-	usesSocket    bool        // whether the TPM is a Unix socket
+	socket        string      // path of the TPM's Unix socket, if any
 	privileges    []string    // sorted extra privileges, such as a device path or privilegeSignals
 }
 
@@ -46,7 +46,7 @@ func makePlan(c *config.Config, exists func(path string) bool) (plan, error) {
 		}
 	}
 	// The unseal unit has no network, so waiting for it is useless with a TPM that is reached over TCP.
-	p.holdsBoot = hasUnnamedReader(c) && (p.device != "" || p.usesSocket)
+	p.holdsBoot = hasUnnamedReader(c) && (p.device != "" || p.socket != "")
 	if p.device != "" && p.device != defaultDevice {
 		p.privileges = append(p.privileges, p.device)
 	}
@@ -95,7 +95,7 @@ func neededPrivileges(s config.Service) (privileges []string) {
 func (p *plan) setTPM(device string, exists func(path string) bool) error {
 	switch {
 	case strings.HasPrefix(device, "unix:"):
-		p.usesSocket = true
+		p.socket = strings.TrimPrefix(device, "unix:")
 	case strings.HasPrefix(device, "tcp:"):
 	case !deviceNodePattern.MatchString(device):
 		return fmt.Errorf("invalid TPM device %q", device)
