@@ -52,7 +52,7 @@ func TestPushHostNeedsAttestation(t *testing.T) {
 }
 
 func TestReleasedAgentRecoversFromRestriction(t *testing.T) {
-	s := newRequiringSite(t, pullFleet, debian.KeylimeAgentService)
+	s := newRequiringSite(t, pullFleet+"login_key = false\n", debian.KeylimeAgentService) // that build has no login key
 	s.installRelease(s.node.debianHost, releases.Preview2, "omen-agent")
 
 	s.node.mustRun("systemctl stop " + s.unit)
