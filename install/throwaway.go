@@ -36,7 +36,7 @@ func (i *Installer) InstallThrowaway(ctx context.Context, items []Item) error {
 		})
 }
 
-// useThrowawayKeyPair gives the set's member a throwaway key pair, unless its real key is available.
+// useThrowawayKeyPair generates a throwaway key pair for the set's member, unless its real key is available.
 func useThrowawayKeyPair(hs *hostState) error {
 	m := hs.generalMember
 	if m == nil || !hs.current.managed {

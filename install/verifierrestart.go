@@ -16,7 +16,7 @@ const (
 	// verifierRestartInterval keeps a lasting fault, or a host that imitates one, from restarting the verifier
 	// again and again.
 	verifierRestartInterval = time.Hour
-	// verifierWarmUp is how long a verifier that has just started may take to poll its agents.
+	// verifierWarmUp is the time that a newly started verifier may need to poll its agents.
 	verifierWarmUp = time.Minute
 )
 

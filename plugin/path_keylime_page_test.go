@@ -52,7 +52,7 @@ func TestLargestKeylimePagesFitLimitOfAgent(t *testing.T) {
 	if len(packed.Hosts) != hosts || len(packed.Unknown) != machines {
 		t.Errorf("got %d hosts and %d unknown machines", len(packed.Hosts), len(packed.Unknown))
 	}
-	plain.Removals = nil // the plain form has an empty list
+	plain.Removals = nil // the unpacked response has an empty list
 	if !reflect.DeepEqual(packed, plain) {
 		t.Error("the packed pages differ from the plain pages")
 	}

@@ -65,6 +65,7 @@ func TestFleetTakesHostBackFromOtherOpenBao(t *testing.T) {
 	e.startStaging()
 
 	joinCommand := strings.TrimSpace(e.mustRun(inStaging + "omen join-command nginx 2>/dev/null"))
+	// "bao list" fails while there are no roles. The comparison includes its message.
 	const listRecords = "{ omen hosts --json; omen pending --json; bao policy list; bao list pki_int/roles || true; } 2>&1"
 	before := e.mustRun(inStaging + listRecords)
 	if refused := e.runOnWeb(joinCommand + " --no-wait"); refused.Code != 1 || !strings.Contains(refused.Stderr, "belongs to "+production) {

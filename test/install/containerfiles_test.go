@@ -111,7 +111,7 @@ func TestContainerFilesMustNotBeWritableThroughACL(t *testing.T) {
 	if !nstest.Enter(t) {
 		return
 	}
-	// This is what "setfacl -m u:1:rw" stores for a file with mode 0600.
+	// The attribute that "setfacl -m u:1:rw" stores for a file with mode 0600.
 	const acl = "\x02\x00\x00\x00" +
 		"\x01\x00\x06\x00\xff\xff\xff\xff" + // the owner
 		"\x02\x00\x06\x00\x01\x00\x00\x00" + // the user with ID 1

@@ -135,7 +135,7 @@ func (s *containerSite) checkTenantScript() {
 	s.expect(0, "omen runtime-policy create signed omen-agent_*_amd64.deb --ima-key ima.pem", `Created runtime policy "signed"`)
 }
 
-// checkWritableFileIsRefused gives a file to another user. Neither the tenant nor the verifier may start.
+// checkWritableFileIsRefused makes another user the owner of a file. Neither the tenant nor the verifier may start.
 func (s *containerSite) checkWritableFileIsRefused(path string) {
 	refusal := path + " belongs to the user nobody"
 	s.mustRun("chown nobody " + path)

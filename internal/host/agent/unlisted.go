@@ -112,8 +112,8 @@ func (a *Agent) findOutdatedCertificate(ctx context.Context, s *State, o *Outdat
 	return false
 }
 
-// isEarlierIssue reports whether omen-agent has installed leaf before c. The name and the issuer alone do not
-// show that, because the site may have its own certificate from the same CA. They decide only for an expired
+// isEarlierIssue reports whether omen-agent has installed leaf before c. A matching name and issuer are not
+// enough, because the site may have its own certificate from the same CA. They suffice only for an expired
 // certificate, whose generation is usually gone.
 func (a *Agent) isEarlierIssue(s *State, leaf *x509.Certificate, c Certificate, earlier outdatedRecord) bool {
 	if slices.ContainsFunc(s.Certificates, func(other Certificate) bool { return other.Leaf != nil && leaf.Equal(other.Leaf.Presented[0]) }) {

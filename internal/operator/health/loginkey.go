@@ -32,7 +32,7 @@ func (c *checker) checkLoginKey(h *host) {
 	case entry.LoginKey == fleet.Off && required == "":
 	case entry.LoginKey == fleet.Off, entry.LoginKeyValue != "" && entry.LoginKeyValue != required:
 		c.add(Warning, StepLogin, h.Name, "OpenBao requires a login key that %s does not list.", c.File.File).withCommand(runline.Apply())
-	case !c.current.RecordsLoginKeys: // checkPluginAge reports that for all hosts
+	case !c.current.RecordsLoginKeys: // checkPluginAge adds one finding for all hosts
 	case h.LoginKey.IsOff() && isListed:
 		c.addKeylessProblem(h, "The login key is off, although "+c.File.File+" does not say login_key = false").withCommand(runline.Apply())
 	case h.LoginKey == nil && h.HasLoggedIn():
@@ -60,7 +60,7 @@ func (c *checker) explainMissingLoginKey(h *host) {
 }
 
 // explainLoginKeyRefusal suggests the repair only where it is safe. Applying to a named host trusts whatever
-// key the machine has, and also clears a violation.
+// key the machine has.
 func (c *checker) explainLoginKeyRefusal(h *host, entry *fleet.Host) {
 	f := c.add(Problem, StepLogin, h.Name, "The host's TPM was used without its login key %s ago. Either omen-agent lacked the key, as after a reinstallation or a downgrade, "+
 		"or an intruder in the group tss tried to log in.", c.formatAge(h.LoginKey.RefusedAt))

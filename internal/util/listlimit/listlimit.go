@@ -12,7 +12,7 @@ const (
 
 	// maxPages leaves room for the short pages of a policy with a low pagination_limit.
 	maxPages = 20_000
-	// bytesPerEntry gives the limit on a list's size. A few large entries may use all of it.
+	// bytesPerEntry times the limit on entries is the limit on a list's size. A few large entries may use all of it.
 	bytesPerEntry = 512
 )
 

@@ -19,7 +19,7 @@ const (
 	maxLineLength  = 64 << 10 // fits 100 maximum-length names more than twice
 )
 
-// Error describes the first line of a text that exceeds a limit, or that has a string without an end.
+// Error describes the first line of the input that exceeds a limit, or that has a string without an end.
 type Error struct {
 	Line    int
 	Message string
@@ -38,7 +38,7 @@ func DecodeShortValues(text string, v any) (toml.MetaData, error) {
 	return (&checker{limitsValues: true}).decode(text, v)
 }
 
-// A checker follows the nesting of a text. It runs before the TOML library sees the text, so it splits the text
+// A checker follows the nesting of the input. It runs before the TOML library, so it splits the input
 // into tokens itself. It needs only to tell punctuation from the text in strings and comments.
 type checker struct {
 	limitsValues bool
