@@ -5,8 +5,10 @@ package remote
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -53,17 +55,39 @@ func hasRunningMaster(ctx context.Context, destination []string) bool {
 // and adds 17 bytes to it. The result must fit into 107 bytes.
 var socketParentPattern = regexp.MustCompile(`^/[\w/.-]{0,60}$`)
 
-// createPrivateDir creates a temporary directory with mode 0700, in $TMPDIR if possible.
+// createPrivateDir creates a temporary directory with mode 0700, in $TMPDIR if possible. It never uses
+// /tmp, because a site's copy of the tenant's script may mount /tmp into a container that runs as root. A
+// control socket would give that container a login on the host.
 func createPrivateDir() (string, error) {
 	for _, parent := range []string{os.TempDir(), "/run", "/var/tmp", "/dev/shm"} {
-		if !socketParentPattern.MatchString(parent) {
+		if !socketParentPattern.MatchString(parent) || mayBeInTmp(parent) {
 			continue
 		}
 		if dir, err := os.MkdirTemp(parent, "omen-ssh-"); err == nil {
 			return dir, nil
 		}
 	}
-	return "", errors.New("no temporary directory is writable")
+	return "", errors.New("no temporary directory outside /tmp is writable")
+}
+
+// mayBeInTmp reports whether dir is /tmp or below it, or cannot be examined. It compares files instead of
+// paths, because some systems make /var/tmp a symlink to /tmp, or a bind mount of it.
+func mayBeInTmp(dir string) bool {
+	tmp, err := os.Stat("/tmp")
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	dir, err = filepath.EvalSymlinks(dir)
+	if err != nil {
+		return true
+	}
+	for ; dir != "/"; dir = filepath.Dir(dir) {
+		info, err := os.Stat(dir)
+		if err != nil || os.SameFile(info, tmp) {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *connection) socket() string { return c.dir + "/socket" }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -160,5 +161,28 @@ func TestIdleMasterLastsAsLongAsOmen(t *testing.T) {
 	runThreeCommands(t, waiting)
 	if logins := server.countInLog(t, loginMessage); logins != 2 {
 		t.Errorf("got %d logins for two runners", logins)
+	}
+}
+
+// The container of Keylime's tenant may mount /tmp. "make test-unprivileged" repeats this test as a user
+// who cannot write to /run.
+func TestControlSocketIsNeverInTmp(t *testing.T) {
+	inTmp := must.Get(os.MkdirTemp("/tmp", "omen-test-"))(t)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(inTmp)) })
+	outside := must.Get(createPrivateDir())(t)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(outside)) })
+	must.OK(t, os.Symlink(inTmp, outside+"/symlink"))
+
+	for _, tempDir := range []string{"", "/tmp", inTmp, outside + "/symlink", outside + "/missing", outside} {
+		t.Setenv("TMPDIR", tempDir)
+		dir := must.Get(createPrivateDir())(t)
+		resolved := must.Get(filepath.EvalSymlinks(dir))(t)
+		must.OK(t, os.Remove(dir))
+		if strings.HasPrefix(resolved, "/tmp/") {
+			t.Errorf("with TMPDIR=%s, the socket is in %s", tempDir, resolved)
+		}
+		if tempDir == outside && filepath.Dir(dir) != outside {
+			t.Errorf("with TMPDIR=%s, the socket is in %s", tempDir, dir)
+		}
 	}
 }
