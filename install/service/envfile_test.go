@@ -14,7 +14,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-func TestEnvFileRevealsOnlyKeylimesAddresses(t *testing.T) {
+func TestEnvFileRevealsOnlyCheckedSettings(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "env")
 	for line, want := range map[string]string{
 		"KEYLIME_VERIFIER_IP=0.0.0.0":                  "KEYLIME_VERIFIER_IP=0.0.0.0",
@@ -29,9 +29,12 @@ func TestEnvFileRevealsOnlyKeylimesAddresses(t *testing.T) {
 		"KEYLIME_VERIFIER_PORT=8881 ; default":         "KEYLIME_VERIFIER_PORT=8881 ;",
 		"KEYLIME_VERIFIER_SERVER_KEY_PASSWORD=a#b":     "KEYLIME_VERIFIER_SERVER_KEY_PASSWORD=",
 		"OTHER=1\rKEYLIME_VERIFIER_TLS_DIR=/x":         "OTHER= KEYLIME_VERIFIER_TLS_DIR=",
-		"OTHER_PORT=1":                                 "OTHER_PORT=",
-		"KEYLIME_VERIFIER_TLS_DIR=":                    "KEYLIME_VERIFIER_TLS_DIR=",
-		"# KEYLIME_VERIFIER_IP=0.0.0.0":                "",
+		"KEYLIME_AGENT_CONFIG=/srv/agent.conf":         "KEYLIME_AGENT_CONFIG=/srv/agent.conf",
+		"KEYLIME_AGENT_TPM_HASH_ALG=sha1":              "KEYLIME_AGENT_TPM_HASH_ALG=sha1",
+		"KEYLIME_AGENT_TPM_OWNERPASSWORD=hunter2":      "KEYLIME_AGENT_TPM_OWNERPASSWORD=",
+		"OTHER_PORT=1":                  "OTHER_PORT=",
+		"KEYLIME_VERIFIER_TLS_DIR=":     "KEYLIME_VERIFIER_TLS_DIR=",
+		"# KEYLIME_VERIFIER_IP=0.0.0.0": "",
 	} {
 		must.OK(t, os.WriteFile(path, []byte(line+"\n"), 0o600))
 		if got := strings.Join(must.Get(envFileVariables([][]any{{path, false}}))(t), " "); got != want {

@@ -27,7 +27,7 @@ type Agent struct {
 	Root             string // root directory for all paths
 	Name             string // name of the unit or command
 	Programs         []string
-	Environment      []string // a variable from an environment file has an empty value
+	Environment      []string // most variables from an environment file have an empty value
 	EnvironmentFiles []string // may contain wildcards
 }
 
@@ -58,8 +58,11 @@ func (a Agent) CheckStart() error {
 	if err := checkPatterns(a.Root, a.EnvironmentFiles); err != nil {
 		return errhint.Errorf(PinsHint, "its environment file could make it run as root: %w", err)
 	}
-	if file, _ := a.lookup(configVariable); file != "" {
+	switch file, isSet := a.lookup(configVariable); {
+	case path.IsAbs(file):
 		return checkPath(a.Root, file)
+	case isSet:
+		return errhint.Errorf(PinsHint, "it could run as root, because %s is not a plain absolute path, so its settings are unknown", configVariable)
 	}
 	_, isPinned := a.pinned(runAsPin)
 	if isPinned && a.IsDirect() {

@@ -92,6 +92,8 @@ func TestAgentNeverStaysRootByAnotherUsersFile(t *testing.T) {
 		"unreadable":            {setting: "run_as =", mode: 0o666, want: "run_as is unknown"},
 		"pinned wrapper":        {mode: 0o666, program: wrapper, variable: pinned},
 		"wrapper may drop pins": {setting: staysRoot, mode: 0o666, program: wrapper, variable: pinned, want: siteDropIn},
+		"root's other file":     {mode: 0o644, variable: "KEYLIME_AGENT_CONFIG=" + siteDropIn},
+		"an unknown file":       {mode: 0o644, variable: "KEYLIME_AGENT_CONFIG=", want: "settings are unknown"},
 		"replaced settings":     {mode: 0o666, variable: "KEYLIME_AGENT_CONFIG=" + siteDropIn, want: siteDropIn + " can be written"},
 	} {
 		err := newAgent(t, tc.setting, tc.mode, tc.program, tc.variable).CheckStart()
