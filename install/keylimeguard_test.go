@@ -3,6 +3,7 @@
 package install
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -86,7 +87,12 @@ func TestPayloadSettingsLeaveReadOnlyDropInAlone(t *testing.T) {
 		}
 		nstest.Run(t, "chattr", "+i", h.path(agentDropIn))
 		err := h.renew(h.agentItem("0.2.9"))
+		profile, _ := keylime.Find(keylime.Agent)
+		_, reported := h.installer.Attestation.PayloadSettings(h.installer.Root, profile, nil)
 		nstest.Run(t, "chattr", "-i", h.path(agentDropIn))
 		must.OK(t, err)
+		if errors.Is(reported, keylime.ErrPayloadsStayOn) == hasSettings {
+			t.Errorf("the drop-in has the settings: %t, but got %v", hasSettings, reported)
+		}
 	}
 }

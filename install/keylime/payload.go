@@ -3,9 +3,18 @@
 package keylime
 
 import (
+	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/util/safefs"
 )
+
+// ErrPayloadsStayOn means that the drop-in lacks the settings of [Attestation.PayloadSettings], and cannot get them.
+var ErrPayloadsStayOn = errors.New("payload scripts stay on")
 
 // PayloadSettings returns the settings that keep an attested pull agent from running payloads, with which
 // every Keylime administrator could run code on the host. Omen sends none.
@@ -31,7 +40,19 @@ func (a Attestation) PayloadSettings(root string, p Profile, environment []strin
 		}
 		settings = append(settings, Setting{r.key, r.value})
 	}
-	return settings, nil
+	return settings, checkCanSet(root, p, settings[0].Key)
+}
+
+// checkCanSet returns [ErrPayloadsStayOn] if the drop-in is read-only, unless it already sets key.
+func checkCanSet(root string, p Profile, key string) error {
+	dropIn := DropIn{Profile: p}.path(root)
+	if err := unix.Access(dropIn, unix.W_OK); !errors.Is(err, unix.EROFS) && safefs.FindImmutable(dropIn) == "" {
+		return nil
+	}
+	if _, file, err := p.Lookup(root, key); err != nil || file == dropIn {
+		return err
+	}
+	return fmt.Errorf("%w, because %s is read-only", ErrPayloadsStayOn, dropIn)
 }
 
 // isFromVendor reports whether a file in [VendorDir] is the last to set a key.

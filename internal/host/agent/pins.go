@@ -99,7 +99,7 @@ func (a *Agent) checkPins(ctx context.Context, s *State) Confinement {
 	if !isInstalled { // the first installation writes the pins
 		return Confinement{}
 	}
-	overridden, err := keylimepins.Check(ctx, a.keylimeService(c))
+	overridden, err := keylimepins.Check(ctx, a.keylimeService(c), a.installer.Attestation)
 	return Confinement{HasAgent: true, Err: err, Overridden: overridden}
 }
 
@@ -111,7 +111,7 @@ func (a *Agent) checkPinsOfSiteAgent(ctx context.Context) (result Confinement) {
 		return Confinement{HasAgent: true, Err: err}
 	}
 	for _, unit := range units {
-		overridden, err := keylimepins.Check(ctx, service.Spec{Root: a.root(), Unit: unit})
+		overridden, err := keylimepins.Check(ctx, service.Spec{Root: a.root(), Unit: unit}, keylime.Attestation{})
 		result = Confinement{HasAgent: true, Err: err, Overridden: overridden}
 		if err != nil {
 			break

@@ -64,12 +64,16 @@ func UnitsInUse(ctx context.Context) (names []string, err error) {
 
 // Check returns an error unless the next start of a Keylime agent is known to be confined. It also describes
 // the settings that a pin overrides.
-func Check(ctx context.Context, spec service.Spec) (overridden []string, err error) {
+func Check(ctx context.Context, spec service.Spec, attestation keylime.Attestation) (overridden []string, err error) {
 	controller, err := service.Find(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
 	defer controller.Close()
+	pullAgent, _ := keylime.Find(keylime.Agent)
+	if _, err := attestation.PayloadSettings(spec.Root, pullAgent, controller.Environment()); errors.Is(err, keylime.ErrPayloadsStayOn) {
+		return nil, err
+	}
 	start, err := service.DescribeKeylime(ctx, controller)
 	if err != nil || start.Agent == nil {
 		return nil, err
