@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"funlab.casa/omen/install/record"
@@ -32,7 +33,7 @@ func hasLoadedDespite(ctx context.Context, hs *hostState, next snapshot, svc *ma
 // reloadFailureFile is the name of the file in the store that holds a reloadFailureRecord.
 const reloadFailureFile = "reload-failure"
 
-// A reloadFailureRecord says why the reload for the current generation has failed.
+// A reloadFailureRecord says why the last reload has failed.
 type reloadFailureRecord struct {
 	Version int    `json:"version"`
 	Failure string `json:"failure"`
@@ -56,6 +57,20 @@ func readReloadFailure(hs *hostState) (string, error) {
 		return rec.Failure, nil
 	}
 	return "", nil
+}
+
+// recordReloads replaces the record with the result of the change's reloads. The record stays if the change has
+// not tried the reload, as for a stopped service.
+func (c *change) recordReloads(hs *hostState) error {
+	hasReload := slices.ContainsFunc(hs.services, func(svc *managedService) bool { return len(svc.reload.Command) > 0 || svc.action == ActReload })
+	if hasReload && len(c.restarted) == 0 {
+		return nil
+	}
+	var reloadErr error
+	for _, svc := range c.restarted {
+		reloadErr = errors.Join(reloadErr, svc.reloadErr)
+	}
+	return writeReloadFailure(hs, reloadErr)
 }
 
 // writeReloadFailure records reloadErr, or removes the record if reloadErr is nil. It leaves out the command's

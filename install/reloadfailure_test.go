@@ -79,3 +79,25 @@ func TestFailedHookThatLeavesUnitDownIsRolledBackAtOnce(t *testing.T) {
 	}
 	runServiceCases(t, restart, map[string]serviceCase{"stopped": {edit: combined(hooked, stoppedByHook), wantActions: "reload", wantErr: true}})
 }
+
+func TestOnlyAnotherReloadEndsFailure(t *testing.T) {
+	for name, tc := range map[string]struct {
+		action             Action
+		wasReloaded, stays bool
+	}{
+		"reloaded":     {action: ActReload, wasReloaded: true},
+		"left stopped": {action: ActReload, stays: true},
+		"hook removed": {action: ActNone},
+	} {
+		f := newServiceFixture(t)
+		f.svc.action = tc.action
+		if tc.wasReloaded {
+			f.change.restarted = f.hs.services
+		}
+		must.OK(t, writeReloadFailure(f.hs, errController))
+		must.OK(t, f.change.recordReloads(f.hs))
+		if failure := must.Get(readReloadFailure(f.hs))(t); (failure != "") != tc.stays {
+			t.Errorf("%s: the recorded failure is %q", name, failure)
+		}
+	}
+}
