@@ -17,9 +17,11 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/loginkeyfile"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -84,6 +86,9 @@ func (f *agentFleet) newHost(t *testing.T, name string, tpm *tpmsim.TPM) *agentH
 	for _, dir := range []string{"/run", "/var/lib", agentConfigDir + "/programs"} {
 		must.OK(t, os.MkdirAll(h.root+dir, 0o755))
 	}
+	// Without a key at its second path, agentonce would create one in this machine's /etc.
+	must.OK(t, os.MkdirAll(filepath.Dir(h.root+loginkeyfile.FallbackPath), 0o755))
+	nstest.Run(t, "openssl", "genpkey", "-algorithm", "ed25519", "-out", h.root+loginkeyfile.FallbackPath)
 	for _, name := range []string{"shop", "wiki", "blog"} {
 		h.writeFile(t, agentConfigDir+"/programs/"+name+".toml", "[files]\nfolder = \"/srv/"+name+"\"\n[service]\naction = \"none\"\n")
 	}

@@ -32,7 +32,7 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 		allowedWarnings := []string{"keylime-agent-identity", "keylime-ima", "tpm-measurements", "tpm-event-log", "memory"}
 		notApplicable := []string{"tpm-accepted", "keylime-units", "keylime-agent-pins", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "metrics-listen", "sinks", "workload-api", "secrets", "alarm", "replaced-files"}
 		if h == env.Spire {
-			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity", "keylime-ima")
+			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity", "keylime-agent-tpm", "keylime-ima")
 		}
 		for _, r := range results {
 			ok := r.Status == doctor.OK || r.Status == doctor.Warning && slices.Contains(allowedWarnings, r.Check) ||

@@ -19,7 +19,10 @@ import (
 // /bin/sleep.
 func newKeylimeAgentHost(t *testing.T, profile string) *testHost {
 	t.Helper()
-	h := newHostWithoutTPM(t)
+	return newHostWithoutTPM(t).withKeylimeAgent(profile)
+}
+
+func (h *testHost) withKeylimeAgent(profile string) *testHost {
 	table := fmt.Sprintf("profile = %q\n", profile)
 	if profile == keylime.Agent {
 		table += "common_name = \"agent.keylime.test\"\nkey = \"file\"\n"
@@ -30,7 +33,7 @@ func newKeylimeAgentHost(t *testing.T, profile string) *testHost {
 
 func (h *testHost) writeAgentConf(text string) {
 	h.t.Helper()
-	h.writeFile("etc/keylime/agent.conf", "[agent]\nport = 1\n"+text, 0o644)
+	h.writeFile("etc/keylime/agent.conf", "[agent]\nport = 1\ncontact_port = 1\n"+text, 0o644)
 }
 
 func testPortOfUnregisteredAgent(t *testing.T) {
@@ -54,6 +57,20 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 		h.units[0].Enabled = false
 		h.wantResult("keylime-units", Warning, "keylime_agent.service: the unit is not enabled")
 	},
+	"keylime-agent-tpm": func(t *testing.T) {
+		const check = "keylime-agent-tpm"
+		h := newHostWithTPM(t).withKeylimeAgent(keylime.Agent)
+		h.tpm["ek"] = `"rsa2048"`
+		h.wantOK(check)
+		h.writeAgentConf("tpm_hash_alg = \"sm3_256\"\n")
+		h.wantResult(check, Problem, "the PCR bank sm3_256 of its tpm_hash_alg is not active")
+		h.writeAgentConf("tpm_encryption_alg = \"ecc\"\n")
+		h.wantResult(check, Warning, `selects the endorsement key "p256", but this host logs in with "rsa2048"`)
+		h.tpm["ek"] = `"p384"`
+		h.wantResult(check, Warning, `logs in with "p384"`)
+		h.writeAgentConf("tpm_encryption_alg = \"ecc384\"\n")
+		h.wantOK(check)
+	},
 	"keylime-agent-pins": func(t *testing.T) {
 		h := newKeylimeAgentHost(t, keylime.PushAgent)
 		item := install.Item{Name: "agent", Profile: keylime.PushAgent, CA: h.ca.pem, Service: install.Service{Start: []string{"/bin/sleep"}}}
@@ -75,6 +92,8 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 		h.extraTOML = ""
 		h.writeAgentConf(remote + "ip = \"[::1]\"\ncontact_ip = \"10.10.2.70\"\n")
 		h.wantResult(check, Warning, `ip: is set to "[::1]"`)
+		h.writeFile("etc/keylime/agent.conf", "[agent]\nport = 9003\n", 0o644)
+		h.wantResult(check, Warning, `contact_port: is set to "9002", but port is "9003"`)
 
 		registrar, err := net.Listen("tcp", "127.0.0.1:0")
 		must.OK(t, err)

@@ -133,15 +133,20 @@ func checkFirmware(ctx context.Context, env *checkEnv) []Result {
 
 // usesEllipticCurveEK reports whether the host is known to log in with a P-256 or P-384 EK.
 func (env *checkEnv) usesEllipticCurveEK(ctx context.Context) bool {
-	ek := env.agent.TPM().EK
-	if ek == "" || ek == "auto" {
-		identity, err := env.readIdentity(ctx)
-		if err != nil {
-			return false
-		}
-		ek = identity.EK
-	}
+	ek := env.ekType(ctx)
 	return ek == "p256" || ek == "p384"
+}
+
+// ekType returns the type of the endorsement key that this host logs in with, or "" if that is unknown.
+func (env *checkEnv) ekType(ctx context.Context) string {
+	if ek := env.agent.TPM().EK; ek != "" && ek != "auto" {
+		return ek
+	}
+	identity, err := env.readIdentity(ctx)
+	if err != nil {
+		return ""
+	}
+	return identity.EK
 }
 
 // isVulnerableToROCA reports whether the TPM runs Infineon TPM 2.0 firmware with the weak RSA
