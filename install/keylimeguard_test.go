@@ -96,3 +96,17 @@ func TestPayloadSettingsLeaveReadOnlyDropInAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestRootKeepsKeyOfTenantInContainer(t *testing.T) {
+	for script, want := range map[string]int{
+		"../dist/keylime/podman/keylime_tenant.sh": 0, "../dist/keylime/compose/keylime_tenant.sh": 0, "../dist/keylime/check-files.sh": serviceUID,
+	} {
+		h := newTestHost(t)
+		must.OK(t, h.renew(h.item("tenant", keylime.Tenant)))
+		h.write("usr/local/bin/keylime_tenant", string(must.Get(os.ReadFile(script))(t)), 0o755)
+		must.OK(t, h.renew(h.item("tenant", keylime.Tenant)))
+		if _, uid := h.modeAndOwner(keylimeLiveDir + "/tenant.key"); uid != want {
+			t.Errorf("with %s, the key belongs to %d", script, uid)
+		}
+	}
+}

@@ -71,3 +71,13 @@ func TestContainerUnitsDifferOnlyInTheirServer(t *testing.T) {
 		}
 	}
 }
+
+func TestShippedFilesHaveTheTagOfSetup(t *testing.T) {
+	tag := regexp.MustCompile(`(?m)^servers_tag=(.+)$`).FindStringSubmatch(readFile(t, "dist/setup/omen-setup.sh"))[1]
+	for _, file := range []string{"dist/keylime/compose/compose.yaml", "dist/keylime/podman/keylime_verifier.container", "dist/keylime/podman/keylime_tenant.sh"} {
+		text := readFile(t, file)
+		if images := strings.Count(text, "quay.io/keylime/"); images == 0 || strings.Count(text, ":"+tag+"\n") != images {
+			t.Errorf("%s has an image without the tag %s", file, tag)
+		}
+	}
+}

@@ -66,6 +66,7 @@ func TestAgentImageScriptRefusesWithoutChange(t *testing.T) {
 		{"a packaged agent", "touch /usr/bin/keylime_agent", "v2.tar", "/usr/bin/keylime_agent exists"},
 		{"the site's own symlink", "ln -s /srv/missing /usr/local/bin/keylime_agent", "v2.tar", "/usr/local/bin/keylime_agent exists"},
 		{"the site's own unit", "touch /etc/systemd/system/keylime_agent.service", "v2.tar", "already has a unit"},
+		{"a container's database", "install -D /dev/null /var/lib/keylime/cv_data.sqlite", "v2.tar", "a server that runs as root"},
 		{"no group for the TPM", "sed -i /^tss:/d /etc/group", "v2.tar", "tpm-udev"},
 		{"a saved image", "install_agent v1.tar", "saved.tar", "podman export"},
 		{"a truncated archive", "install_agent v1.tar", "truncated.tar", "tar: "},

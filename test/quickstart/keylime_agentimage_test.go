@@ -7,43 +7,16 @@ package quickstart
 import (
 	"crypto/sha256"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 const (
 	exportImageGuide  = "docs/install-keylime.md#export-the-image"
 	installImageGuide = "docs/install-keylime.md#install-the-image-on-a-host"
 	allowImageGuide   = "docs/install-keylime.md#add-the-image-to-a-runtime-policy"
-
-	agentImage = "quay.io/keylime/keylime_agent"
-)
-
-// agentImageScript turns the Debian root $0 into a stand-in for Keylime's image, with the agent $1 and the
-// configuration $2, and packs it as $3. Like the real image, it has other IDs for keylime and tss than a host.
-// The text $4 makes each version's program differ.
-const agentImageScript = `install "$1" "$0/usr/bin/keylime_agent"
-echo "$4" >>"$0/usr/bin/keylime_agent"
-install -D -m 0644 "$2" "$0/etc/keylime/agent.conf"
-sed -i 's/^enable_revocation_notifications = .*/enable_revocation_notifications = false/' "$0/etc/keylime/agent.conf"
-tcti=$(ls /usr/lib/*/libtss2-tcti-tabrmd.so.0)
-for file in $tcti $(ldd "$1" $tcti | awk '$2 == "=>" {print $3}'); do
-	[ -e "$0$file" ] || install -D "$file" "$0$file"
-done
-chroot "$0" groupmod --gid 771 tss
-chroot "$0" useradd --system --uid 772 --groups tss keylime
-tar -C "$0" -cf "$3" .
-rm -r "$0"`
-
-// A test host has its TPM on D-Bus, and its IMA log in a file. These settings stand in for /dev and /sys.
-const (
-	agentImageDropIn = "[Unit]\nWants=tpm2-abrmd.service\nAfter=tpm2-abrmd.service\n" +
-		"[Service]\nEnvironment=TCTI=" + debian.ResourceManagerTCTI + "\nBindReadOnlyPaths=/run/dbus /var/lib/ima\n"
-	openTPMPolicy = `<busconfig><policy context="default"><allow send_destination="com.intel.tss2.Tabrmd"/></policy></busconfig>`
 )
 
 // TestKeylimeAgentFromImageOnNewHost starts from two hosts without Keylime or a compiler. The node has no
@@ -78,7 +51,7 @@ func TestKeylimeAgentFromImageOnNewHost(t *testing.T) {
 }
 
 // TestKeylimeAgentMovesOutOfContainer starts from a Keylime agent that runs as its image's label suggests,
-// and has its UUID in a variable.
+// with its UUID in a variable, and its CA in /etc/keylime.
 func TestKeylimeAgentMovesOutOfContainer(t *testing.T) {
 	const moveGuide = "docs/install-keylime.md#move-a-keylime-agent-out-of-its-container"
 	s := newContainerServer(t, "podman")
@@ -92,12 +65,16 @@ func TestKeylimeAgentMovesOutOfContainer(t *testing.T) {
 	s.values["DATA_DIR"] = s.mustRun("echo $DATA_VOLUME")
 	s.follow(moveGuide, "Copy the container's files")
 	s.follow(exportImageGuide)
-	s.mustRun("echo 'export KEYLIME_DIR=$DATA_VOLUME' >>.profile")
-	s.follow(allowImageGuide)
-	s.mustRun("sed -i /KEYLIME_DIR/d .profile")
+	s.expect(1, "omen runtime-policy add base keylime-agent-v0.2.9", "KEYLIME_DIR must name")
+	s.follow(moveGuide, "Allow the image")
 	s.follow(installImageGuide)
 	s.follow(moveGuide, "Switch to the unit")
 	s.node.measureAgentImage()
+	s.follow(checkGuide)
+	s.follow(moveGuide, "Return to the container")
+	s.follow(checkGuide)
+	s.follow(moveGuide, "Switch to the unit")
+	s.follow(checkGuide)
 	if uuid := s.node.uuid(); uuid != s.uuid {
 		t.Fatalf("the UUID has changed from %s to %s", s.uuid, uuid)
 	}
@@ -110,29 +87,11 @@ func TestKeylimeAgentMovesOutOfContainer(t *testing.T) {
 	s.mustRun(`sed -i 's/^attest .*/attest = "base"/' fleet.toml`)
 	s.follow("docs/keylime-containers.md#hand-the-servers-to-omen")
 	s.node.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
+	s.values["var/lib/keylime/cv_ca/cacert.crt"] = "etc/keylime/cacert.crt" // as the page says for another trusted_client_ca
 	s.follow(migrationGuide, "Start from Keylime's generated CA")
 	s.wantAttestedWithPolicy()
 	s.renewAgent()
 	s.rebootNodeWithAgentImage()
-}
-
-// addNodeWithoutKeylime boots a node from the given root file system archive.
-func (s *containerSite) addNodeWithoutKeylime(archive string) {
-	s.node = keylimeNode{newHostFromImage(s.t, s.tools, archive, "node1")}
-	s.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/test-host.conf", agentImageDropIn)
-	s.node.WriteFile("/etc/dbus-1/system.d/zz-open-tpm.conf", openTPMPolicy)
-	s.startNode(s.node)
-}
-
-// publishAgentImage gives the server's engine a version of the stand-in image, and makes the reader choose it.
-func (s *containerSite) publishAgentImage(tag string) {
-	t := s.t
-	agent, _ := rustAgents(t)
-	root := filepath.Join(t.TempDir(), "root")
-	must.OK(t, debian.Root(root).Unpack(t.Context(), s.tools.Module, "debian-root.tar"))
-	nstest.Run(t, "sh", "-ec", agentImageScript, root, agent, s.tools.Venv+"/share/keylime/agent.conf", s.RootDir()+"/opt/agent.tar", tag)
-	s.mustRun(`podman import --change 'ENTRYPOINT ["/bin/keylime_agent"]' /opt/agent.tar ` + agentImage + ":" + tag)
-	s.values["TAG"] = tag
 }
 
 // measureAgentImage imitates IMA, which logs the program's path inside the image.
@@ -204,10 +163,11 @@ systemctl start tpm2-abrmd.service
 useradd --system --uid 772 --no-user-group dbus-knows-this-id
 podman volume create keylime-agent
 data=$(podman volume inspect --format '{{.Mountpoint}}' keylime-agent)
-install -D cacert.crt $data/cv_ca/cacert.crt
+install -m 0644 cacert.crt /srv/agent/
 chown -R 772:771 $data
 podman run --detach --read-only --name keylime-agent --network host --tmpfs /var/lib/keylime/secure:rw,size=1m,mode=0700 \
 	--volume keylime-agent:/var/lib/keylime --volume /srv/agent/agent.conf.d:/etc/keylime/agent.conf.d:ro \
+	--volume /srv/agent/cacert.crt:/etc/keylime/cacert.crt:ro --env KEYLIME_AGENT_TRUSTED_CLIENT_CA=/etc/keylime/cacert.crt \
 	--volume /run/dbus:/run/dbus --volume /var/lib/ima:/var/lib/ima:ro --env TCTI=` + debian.ResourceManagerTCTI + ` \
 	--env KEYLIME_AGENT_UUID=` + s.uuid + ` --env KEYLIME_AGENT_IP=0.0.0.0 \
 	--env KEYLIME_AGENT_CONTACT_IP=` + hostAddress(s.node.name) + ` --env KEYLIME_AGENT_REGISTRAR_IP=` + hostAddress(s.name) + ` \

@@ -114,10 +114,14 @@ func (s *containerSite) switchComposeSite() {
 		s.t.Fatal("without the configuration, the units have stopped a server")
 	}
 
-	s.follow(prepareSiteGuide, "Copy the configuration", "If the host has a user keylime")
+	s.follow(prepareSiteGuide, "Copy the configuration")
 	// This site need not save its data, but the command must also work with Docker.
 	s.follow(prepareSiteGuide, "Save data that is in no volume")
 	s.mustRun("cd /var/lib/keylime-servers && grep -q /usr/bin/true cv_data.sqlite && grep -q " + s.uuid + " reg_data.sqlite && test -s cv_ca/cacert.crt")
+	s.follow(switchGuide)
+	s.follow(checkGuide)
+	s.follow("docs/keylime-containers.md#return-to-your-own-compose-setup")
+	s.follow(checkGuide)
 	s.follow(switchGuide)
 	s.expect(0, "sha256sum --check --quiet site.sha256")
 }

@@ -47,6 +47,7 @@ done`
 const (
 	serverUnits    = "keylime_verifier.service keylime_registrar.service"
 	tenantDir      = "/var/lib/keylime-tenant"
+	checkGuide     = "docs/keylime.md#check-that-attestation-goes-on"
 	migrationGuide = "docs/migrate.md#migrate-an-existing-keylime-deployment"
 )
 
@@ -61,6 +62,10 @@ type containerSite struct {
 	values map[string]string
 }
 
+// The Rust agent retries its registration, but the Python agent exits while the registrar restarts. Keylime's unit
+// would then leave it down for two minutes.
+const agentRetryDropIn = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=100ms\n"
+
 // newContainerSite boots both hosts. Neither has Omen's packages yet.
 func newContainerSite(t *testing.T, engine string) *containerSite {
 	t.Helper()
@@ -68,9 +73,7 @@ func newContainerSite(t *testing.T, engine string) *containerSite {
 	script := &scriptSite{keylimeEnv: s.keylimeEnv}
 	script.addAgentHost()
 	s.node = script.node
-	// The Rust agent retries its registration, but the Python agent exits while the registrar restarts.
-	// Keylime's unit would then leave it down for two minutes.
-	s.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/retry.conf", "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestartSec=100ms\n")
+	s.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/retry.conf", agentRetryDropIn)
 	s.node.mustRun("systemctl daemon-reload")
 	return s
 }

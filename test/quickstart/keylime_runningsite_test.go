@@ -88,7 +88,6 @@ func (s *containerSite) pasteWithoutConfiguration(link string) {
 	if ok || s.serverProcesses() != before {
 		s.t.Fatalf("without the configuration, %s must fail before it stops a server:\n%s", link, output)
 	}
-	s.mustRun("rm /usr/local/bin/keylime-policy") // the section will create it again
 }
 
 // prepareMigration follows the migration guide until the servers' certificates would change. dir is

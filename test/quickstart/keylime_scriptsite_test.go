@@ -105,13 +105,20 @@ func (s *scriptSite) addAgentHost() {
 		s.node = s.addNodeWithoutOmen("node1")
 		return
 	}
-	const scriptPath = "/usr/libexec/keylime/agent.py"
 	s.node = s.bootNode("node1")
-	script, command := s.tools.PythonAgent(scriptPath)
-	s.node.WriteFile(scriptPath, string(script))
-	s.node.WriteFile("/usr/bin/keylime_agent", "#!/bin/sh\n# Like an agent with payload_key_password, this agent has a separate payload key.\n"+
-		"exec env TPM2TOOLS_TCTI="+debian.ResourceManagerTCTI+" KEYLIME_AGENT_ENABLE_REVOCATION_NOTIFICATIONS=false "+command+"\n")
+	script, launcher := s.pythonAgent()
+	s.node.WriteFile(pythonAgentPath, script)
+	s.node.WriteFile("/usr/bin/keylime_agent", launcher)
 	s.node.mustRun("chmod +x /usr/bin/keylime_agent")
+}
+
+const pythonAgentPath = "/usr/libexec/keylime/agent.py"
+
+// pythonAgent returns the content of pythonAgentPath, and of a keylime_agent that starts it.
+func (e *keylimeEnv) pythonAgent() (script, launcher string) {
+	text, command := e.tools.PythonAgent(pythonAgentPath)
+	return string(text), "#!/bin/sh\n# Like an agent with payload_key_password, this agent has a separate payload key.\n" +
+		"exec env TPM2TOOLS_TCTI=" + debian.ResourceManagerTCTI + " KEYLIME_AGENT_ENABLE_REVOCATION_NOTIFICATIONS=false " + command + "\n"
 }
 
 func (s *scriptSite) installRenewalJob(h *debianHost) {

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/testutil/baotest"
-	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
@@ -41,7 +39,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	must.OK(t, err)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	g := &openbaoGuide{tools: tools, sshPublicKey: public, commands: guideCommands(t, tools.Module), web: newHost(t, tools, "web3")}
+	g := &openbaoGuide{tools: tools, sshPublicKey: public, commands: slices.Concat(guideCommands(t, tools.Module, "docs/getting-started.md#set-up-openbao"), firstHostCommands), web: newHost(t, tools, "web3")}
 	g.web.writePrivateFile("/root/.ssh/authorized_keys", public)
 	must.OK(t, os.Remove(filepath.Join(g.web.RootDir(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
@@ -55,20 +53,17 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	return g
 }
 
-func guideCommands(t *testing.T, module string) (commands []string) {
+func guideCommands(t *testing.T, module, link string) (commands []string) {
 	t.Helper()
-	text, err := mdtest.ReadPage(filepath.Join(module, "docs/getting-started.md#set-up-openbao"))
+	text, err := mdtest.ReadPage(filepath.Join(module, link))
 	must.OK(t, err)
 	for _, block := range mdtest.ParseBlocks(string(text)) {
-		if block.Lang == "text" { // the output that initSecretsPattern matches
-			continue
-		}
 		if block.Lang != "sh" {
 			t.Fatalf("line %d: cannot run a block with the language %q", block.Line, block.Lang)
 		}
 		commands = append(commands, shellCommandPattern.FindAllString(block.Text, -1)...)
 	}
-	return append(commands, firstHostCommands...)
+	return commands
 }
 
 // firstHostCommands check that the guide's OpenBao can serve a host, and then log out.
@@ -77,20 +72,6 @@ var firstHostCommands = []string{
 	`printf '%s\n' 'server = "https://bao.example.test:8200"' '[host.web3]' 'nginx = ["web3.example.test"]' >fleet.toml`,
 	"omen apply --package omen-agent_*_amd64.deb",
 	"rm ~/.vault-token",
-}
-
-// openbaoPackage returns the package in $OPENBAO_DEB. If the variable is unset, it builds a package
-// from the local bao binary.
-func openbaoPackage(t *testing.T) string {
-	t.Helper()
-	if deb := os.Getenv("OPENBAO_DEB"); deb != "" {
-		return deb
-	}
-	bao, err := baotest.FindBao()
-	must.OK(t, err)
-	deb, err := debian.BuildOpenBaoPackage(t.Context(), bao, t.TempDir())
-	must.OK(t, err)
-	return deb
 }
 
 // runThrough runs the guide up to and including the next command that starts with prefix, and
@@ -140,7 +121,7 @@ func (g *openbaoGuide) filesWithSecrets() string {
 
 func TestOpenBaoGuide(t *testing.T) {
 	g := newOpenBaoGuide(t)
-	const promisedCommands = 10
+	const promisedCommands = 4
 	if n := slices.IndexFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "omen init") }) + 1; n != promisedCommands {
 		t.Errorf("omen init is command %d, but the guide promises %d", n, promisedCommands)
 	}
@@ -164,7 +145,7 @@ func TestOpenBaoGuide(t *testing.T) {
 		t.Errorf("these commands did not run: %q", g.commands)
 	}
 	g.close()
-	g.bao.mustRun("grep -q 'bao operator unseal' .bash_history")
+	g.bao.mustRun("grep -q omen-setup .bash_history")
 	if files := g.filesWithSecrets(); files != "" {
 		t.Errorf("files with secrets at the end:\n%s", files)
 	}
@@ -175,10 +156,67 @@ const (
 	guideEnvironment = guideAddress + "export BAO_CACERT=/opt/openbao/tls/tls.crt; "
 )
 
-// TestListenerNameHints skips the guide's step that replaces the packaged certificate, and follows
+// setUpByHand replaces omen-setup with the guide's steps for other systems.
+func (g *openbaoGuide) setUpByHand() {
+	g.commands = slices.Replace(g.commands, 1, 3, guideCommands(g.host.t, g.tools.Module, "docs/getting-started.md#set-up-openbao-by-hand")...)
+}
+
+func TestOpenBaoByHand(t *testing.T) {
+	g := newOpenBaoGuide(t)
+	g.setUpByHand()
+	g.runThrough("bao login")
+	g.bao.expect(1, "omen-setup openbao bao.example.test", "openbao.hcl was edited")
+	if output := g.runThrough("omen init"); !strings.Contains(output, "OpenBao is ready") {
+		t.Errorf("omen init printed:\n%s", output)
+	}
+}
+
+// failingBao fails where its arguments start with the text in /root/fail-at.
+const failingBao = `#!/bin/sh
+case "$*" in "$(cat /root/fail-at)"*) exit 1 ;; esac
+cat /proc/$$/environ /proc/$$/cmdline >>/root/calls
+exec /usr/bin/bao "$@"
+`
+
+func TestSetupOfOpenBaoContinuesAfterFailure(t *testing.T) {
+	g := newOpenBaoGuide(t)
+	g.runThrough("apt install")
+	g.bao.WriteFile("/usr/local/bin/bao", failingBao)
+	g.bao.mustRun("chmod +x /usr/local/bin/bao")
+	run := func(failAt string, code int, patterns ...string) string {
+		t.Helper()
+		g.bao.WriteFile("/root/fail-at", failAt)
+		return g.bao.expect(code, "PATH=/usr/local/bin:$PATH omen-setup openbao bao.example.test", patterns...)
+	}
+
+	run("operator init", 1, "run the same command again")
+	g.bao.mustRun("systemctl restart openbao.service")
+	g.web.expect(0, `! curl -sSk -X PUT -d '{"secret_shares":1,"secret_threshold":1}' https://bao:8200/v1/sys/init`, "^curl: .(55|56|35|16).")
+
+	lost := initSecretsPattern.FindStringSubmatch(run("write sys/unseal", 1, "Unseal Key 1", "Root Token"))
+	if output := run("never", 1, "an earlier run has initialized OpenBao", "move the files in /opt/openbao/data away"); initSecretsPattern.MatchString(output) {
+		t.Error("the secrets were printed twice")
+	}
+	g.bao.mustRun("systemctl stop openbao.service && mkdir unused && mv /opt/openbao/data/* unused/")
+	g.secrets = slices.Concat(lost[1:], initSecretsPattern.FindStringSubmatch(run("never", 0, "Unseal Key 1", "root is logged in"))[1:])
+	if files := g.filesWithSecrets(); files != "600 /root/.vault-token" {
+		t.Errorf("files with secrets, where /root/calls has the arguments and the environment of bao:\n%s", files)
+	}
+
+	const invocation = "systemctl show --value --property=InvocationID openbao.service"
+	before := g.bao.mustRun(invocation)
+	run("never", 0, "OpenBao is unsealed")
+	if g.bao.mustRun(invocation) != before {
+		t.Error("a second run has restarted OpenBao")
+	}
+	g.web.expect(0, "curl -sSk https://bao:8200/v1/sys/seal-status", `"sealed":false`)
+}
+
+// TestListenerNameHints skips the step by hand that replaces the packaged certificate, and follows
 // the hints instead. It then breaks the certificate again for a host that has joined.
 func TestListenerNameHints(t *testing.T) {
 	g := newOpenBaoGuide(t)
+	g.setUpByHand()
 	g.commands = slices.DeleteFunc(g.commands, func(command string) bool { return strings.HasPrefix(command, "openssl") })
 	g.runThrough("systemctl enable")
 	followNameHint(g.bao, g.bao.waitForMessage(guideAddress+"omen init", "not valid for any host name"))

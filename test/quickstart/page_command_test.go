@@ -71,7 +71,7 @@ set -a
 [ ! -e %[1]s ] || . %[1]s
 %[2]s
 set -- $?
-{ export -p; printf 'cd %%q\n' "$PWD"; } >%[1]s
+{ export -p; declare -f; printf 'cd %%q\n' "$PWD"; } >%[1]s
 exit $1`
 
 func (h *debianHost) startPageCommand(stateFile, command string, inputs *inputQueue) *pageCommand {

@@ -5,6 +5,7 @@
 package quickstart
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -50,6 +51,10 @@ type page struct {
 	// untrustedTPMs runs "omen init" exactly as shown. By default, the test adds the root of its
 	// software TPMs, because the plugin would already trust the vendor of a reader's hardware TPM.
 	untrustedTPMs bool
+	// hasBuildStep skips the page's sh blocks, which run on the build machine.
+	hasBuildStep bool
+	// shell continues an earlier shell with the same name, with its variables and functions.
+	shell string
 }
 
 // A pageRun is the state of a page that is being run.
@@ -68,7 +73,7 @@ const pageWaitTimeout = 4 * time.Minute
 // reports every stale sample. It stops at the first unexpected exit code.
 func runPage(t *testing.T, module string, p page, hosts ...*debianHost) {
 	t.Helper()
-	r := &pageRun{page: p, t: t, hosts: map[string]*debianHost{}, shellState: "/run/page-" + rand.Text()}
+	r := &pageRun{page: p, t: t, hosts: map[string]*debianHost{}, shellState: "/run/page-" + cmp.Or(p.shell, rand.Text())}
 	if r.values == nil {
 		r.values = map[string]string{}
 	}
@@ -159,10 +164,10 @@ func (r *pageRun) runBlock(block mdtest.Block, directives []mdtest.Directive) {
 			r.t.Fatalf("%s: unknown directive %q", position, d.Name)
 		}
 	}
-	switch block.Lang {
-	case "console":
+	switch {
+	case block.Lang == "console":
 		r.runSession(position, must.Get(mdtest.ParseExchanges(block.Text))(r.t), options)
-	case "sh":
+	case block.Lang == "sh" && !r.hasBuildStep:
 		r.t.Fatalf("%s: commands must be in a console block, with a prompt that names the host", position)
 	}
 }

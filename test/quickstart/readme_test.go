@@ -1,77 +1,107 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long
+//go:build long || keylimeagent
 
 package quickstart
 
 import (
-	"crypto/tls"
-	"crypto/x509"
-	"net"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
+	"funlab.casa/omen/internal/testutil/baotest"
+	"funlab.casa/omen/internal/testutil/debian"
 	"funlab.casa/omen/internal/testutil/mdtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
+	"funlab.casa/omen/tpmsim"
 )
 
-// TestReadmeQuickStart follows the README's quick start on two hosts with newly installed Keylime.
-// The Keylime agent is a stand-in that never registers, so the test ends with mutual TLS between the
-// components. The tests with the build tag keylimeagent continue to a successful attestation.
+const quickStart = "README.md#quick-start"
+
+// TestReadmeQuickStart runs the README's commands on two machines that have only Podman and stand-ins for
+// Keylime's images. make has run the first command, which builds the packages.
 func TestReadmeQuickStart(t *testing.T) {
+	s := newMachinesOfQuickStart(t)
+	if count := countCommands(t, s.tools.Module); count > 9 {
+		t.Errorf("the quick start has %d commands", count)
+	}
+	runPage(t, s.tools.Module, page{path: quickStart, values: s.values, untrustedTPMs: true, hasBuildStep: true}, s.debianHost)
+	s.unsealKey = s.values["UNSEAL_KEY"]
+	s.mustRun("cat /etc/profile.d/openbao.sh >>.profile")
+	s.pollFaster()
+	s.uuid = s.mustRun(verifierAgentCommand + " | grep -oE '[0-9a-f-]{36,}'")
+	s.waitForAttestations(s.uuid)
+	s.follow("docs/keylime.md#show-when-a-host-was-attested")
+	s.expect(0, "journalctl --identifier omen-agent OMEN_HOST=node1", "added an agent")
+
+	before := s.mustRun("systemctl show --value --property=InvocationID " + serverUnits)
+	s.expect(0, "omen-setup keylime-servers && omen-setup keylime-agent node1", "node1: already has the Keylime agent")
+	s.expect(0, "systemctl show --value --property=InvocationID "+serverUnits, `\A`+before+`$`)
+
+	s.expect(0, "omen-setup keylime-agent bao", "bao: installed the Keylime agent")
+	s.renew()
+	s.expect(0, "stat -L -c %U:%a /etc/keylime/certs/tenant.key", "^root:[46]00$")
+	s.expect(0, "omen renew node1")
+
+	s.node.powerOff()
+	s.node.powerOn()
+	s.waitForAttestations(s.uuid)
+	s.rebootWithSealedKeys()
+	s.waitForKeylimeState(s.node, "attested")
+}
+
+// countCommands counts a written file as one command.
+func countCommands(t *testing.T, module string) (count int) {
+	for _, block := range mdtest.ParseBlocks(string(must.Get(mdtest.ReadPage(filepath.Join(module, quickStart)))(t))) {
+		switch block.Lang {
+		case "console":
+			count += len(must.Get(mdtest.ParseExchanges(block.Text))(t)) + strings.Count(block.Text, "&&")
+		case "sh":
+			count += strings.Count(block.Text, "\n")
+		default:
+			count++
+		}
+	}
+	return count
+}
+
+// newMachinesOfQuickStart boots two machines with what the README asks for.
+func newMachinesOfQuickStart(t *testing.T) *containerSite {
+	t.Helper()
 	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools := must.Get(testnet.FindTools())(t)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	bao := startServer(t, tools, private, tools.Venv)
-	node := newHost(t, tools, "node1")
-	// omen-agent recognizes a current Keylime agent by the name of this option.
-	agent := append(must.Get(os.ReadFile(filepath.Join(tools.Module, "bin/fake-keylime-agent")))(t), "payload_key_password"...)
-	must.OK(t, os.WriteFile(filepath.Join(node.RootDir(), "usr/bin/keylime_agent"), agent, 0o755))
-	node.writePrivateFile("/root/.ssh/authorized_keys", public)
-	node.boot()
-	for _, h := range []*debianHost{bao, node} {
-		must.OK(t, h.RootFS().InstallKeylime(tools.Venv))
-		h.mustRun("systemd-sysusers; systemd-tmpfiles --create keylime.conf; systemctl daemon-reload")
-	}
-	bao.mustRun("ssh-keyscan -t ed25519 node1 >.ssh/known_hosts")
-
-	runPage(t, tools.Module, page{path: "README.md", sections: []string{"Quick start"}}, bao, node)
-
-	bao.mustRun("omen-agent verify && omen plan")
-	node.mustRun("omen-agent verify")
-	bao.runAndMatch("0", "keylime_tenant -c cvlist", `"uuids": \[\]`)
-	bao.runAndMatch("0", "cd /etc/keylime/certs && curl --silent --cacert ca.crt --cert tenant.crt --key tenant.key "+
-		"https://node1.example.test:9002/version", "supported_version")
+	bao := newHostFromImage(t, tools, "debian-containers.tar", "bao",
+		openbaoPackage(t)+":/root/openbao_2.7.3_linux_amd64.deb", buildKeylimeImage(t, tools)+":/opt/image.tar")
+	bao.writePrivateFile("/root/.ssh/id_ed25519", private)
+	bao.WriteFile("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
+	bao.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(bao.name)))
+	bao.boot()
+	logOnFailure(bao)
+	bao.mustRun("ln -s packages/*_amd64.deb . && systemctl enable network.service && systemctl disable nginx.service")
+	s := &containerSite{keylimeEnv: &keylimeEnv{debianHost: bao, tools: tools, sshKey: public}, engine: "podman", values: map[string]string{}}
+	s.startEngine(s.engine)
+	s.mustRun("sh -c '" + importImagesScript + "' podman")
+	s.addNodeWithoutKeylime("debian-web.tar")
+	s.publishAgentImage("v0.2.9")
+	return s
 }
 
-// wantLines checks that output contains each line of sample. The order does not matter, because
-// omen works on several hosts concurrently.
-func wantLines(t *testing.T, sample, output string) {
+// openbaoPackage returns the package in $OPENBAO_DEB. If the variable is unset, it builds a package
+// from the local bao binary.
+func openbaoPackage(t *testing.T) string {
 	t.Helper()
-	for command := range strings.SplitSeq(sample, "\n") {
-		if d := mdtest.DiffOutput("…\n"+command+"\n…", output); len(d) > 0 && command != "…" {
-			t.Fatalf("the output lacks %q:\n%s", command, output)
-		}
+	if deb := os.Getenv("OPENBAO_DEB"); deb != "" {
+		return deb
 	}
-}
-
-// wantServed checks that nginx on a host serves a certificate for dnsName that chains to roots.
-func wantServed(t *testing.T, roots, hostName, dnsName string) {
-	t.Helper()
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM([]byte(roots)) {
-		t.Fatalf("no root: %s", roots)
-	}
-	dialer := &net.Dialer{Timeout: 10 * time.Second}
-	conn, err := tls.DialWithDialer(dialer, "tcp", hostAddress(hostName)+":443", &tls.Config{RootCAs: pool, ServerName: dnsName, MinVersion: tls.VersionTLS12})
-	if err != nil {
-		t.Fatalf("%s: %v", hostName, err)
-	}
-	_ = conn.Close()
+	bao, err := baotest.FindBao()
+	must.OK(t, err)
+	deb, err := debian.BuildOpenBaoPackage(t.Context(), bao, t.TempDir())
+	must.OK(t, err)
+	return deb
 }

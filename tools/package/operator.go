@@ -19,6 +19,10 @@ func operatorPackage(generated generatedFiles) packageSpec {
 defines the names in their certificates from one file, and shows their status.
 Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 		files: append([]file{
+			{path: "/usr/bin/omen-setup", source: "dist/setup/omen-setup.sh", isProgram: true},
+			{path: "/usr/share/omen/setup/openbao.sh", source: "dist/setup/openbao.sh"},
+			{path: "/usr/share/omen/setup/keylime-servers.sh", source: "dist/setup/keylime-servers.sh"},
+			{path: "/usr/share/omen/setup/keylime-agent.sh", source: "dist/setup/keylime-agent.sh"},
 			{path: "/usr/lib/systemd/system/omen-auto-unseal.service", source: "dist/systemd/omen-auto-unseal.service"},
 			{path: "/usr/lib/systemd/system/omen-status.service", source: "dist/systemd/omen-status.service"},
 			{path: "/usr/lib/systemd/system/omen-status.timer", source: "dist/systemd/omen-status.timer"},

@@ -25,6 +25,9 @@ func (b builder) stageContents(binaryPath string, licenses []byte, spec packageS
 			return nil, err
 		}
 		entry := b.fileEntry(item.path, staged, 0o644)
+		if item.isProgram {
+			entry.FileInfo.Mode = 0o755
+		}
 		entry.Type = f.fileType(item.path)
 		contents = append(contents, entry)
 	}

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 #
 # Usage: sh install.sh IMAGE.tar
+#        sh install.sh --check      prints "new" or "installed", unless it refuses the host
 #
 # Installs the Keylime agent from an exported container image, or updates such an installation. It keeps
 # every configuration file and unit that exists. It restarts the Keylime agent only if that is running.
@@ -28,20 +29,32 @@ check_new_host() {
 	if systemctl cat keylime_agent.service >/dev/null 2>&1; then
 		die "this host already has a unit keylime_agent.service, which this script did not install"
 	fi
+	for path in /var/lib/keylime/cv_data.sqlite /var/lib/keylime/reg_data.sqlite; do
+		if [ -e "$path" ] && [ "$(stat -c %u "$path")" = 0 ]; then
+			die "a server that runs as root keeps $path in the directory that the Keylime agent would own"
+		fi
+	done
 }
 
 # copy_if_missing SOURCE TARGET
 copy_if_missing() {
-	[ -e "$2" ] || install -D -m 0644 "$1" "$2"
+	[ ! -e "$2" ] || return 0
+	install -D -m 0644 "$1" "$2.new"
+	mv "$2.new" "$2"
 }
 
 [ $# = 1 ] || die "usage: sh install.sh IMAGE.tar"
-getent group tss >/dev/null || die "the group tss must exist and own the TPM. On Debian and Ubuntu, the package tpm-udev sets that up"
 [ "$(readlink "$symlink")" = "$root/$program" ] || check_new_host
+if [ "$1" = --check ]; then
+	if [ -e "$root/$program" ]; then echo installed; else echo new; fi
+	exit
+fi
+getent group tss >/dev/null || die "the group tss must exist and own the TPM. On Debian and Ubuntu, the package tpm-udev sets that up"
 
 # Unpack next to the installed image, so that a bad archive changes nothing.
 work=$(mktemp -d "$root.XXXXXX")
 trap 'rm -rf "$work"' EXIT
+trap 'exit 1' HUP INT PIPE TERM
 mkdir "$work/new"
 tar -C "$work/new" --no-same-owner --no-same-permissions -xf "$1" # also drops setuid bits
 for file in "$program" etc/keylime/agent.conf; do
