@@ -67,6 +67,6 @@ func (s *containerSite) prepareAgentProgram(root string) string {
 	script, launcher := s.pythonAgent()
 	must.OK(s.t, debian.Root(root).WriteFile(pythonAgentPath, script))
 	must.OK(s.t, debian.Root(root).WriteFile("/opt/launcher", launcher))
-	nstest.Run(s.t, "sh", "-ec", `mkdir -p "$0$1"; cp -a "$1/." "$0$1"`, root, s.tools.Venv)
+	nstest.Run(s.t, "sh", "-ec", `mkdir -p "$0$1"; cp -a "$1/." "$0$1"; install -D -t "$0/usr/etc/keylime" "$1/share/keylime/logging.conf"`, root, s.tools.Venv)
 	return root + "/opt/launcher"
 }
