@@ -51,7 +51,7 @@ func (t *statusTimer) run(ctx context.Context) (time.Duration, error) {
 // cpuOverReads divides the CPU time of omen and the server for one run by that of the server for the reads
 // that the run cannot avoid.
 func (t *statusTimer) cpuOverReads(ctx context.Context) (float64, error) {
-	const pairs = 7
+	const pairs = 15 // a pair takes seconds, in which a shared machine can change its speed by half
 	var statusSeconds, readSeconds []float64
 	for range pairs {
 		start, err := load.CPUTime(t.cluster)

@@ -7,6 +7,7 @@ import (
 	"embed"
 	"slices"
 	"strings"
+	"sync"
 
 	"funlab.casa/omen/install/keylime"
 )
@@ -155,8 +156,8 @@ type keylimeCertificate struct {
 }
 
 // keylimeCertificates returns the certificates of all Keylime components. The push model agent does
-// not have a certificate.
-func keylimeCertificates() []keylimeCertificate {
+// not have a certificate. Callers share the result, because omen needs it several times for each PKI role.
+var keylimeCertificates = sync.OnceValue(func() []keylimeCertificate {
 	var certs []keylimeCertificate
 	for _, p := range keylime.Profiles() {
 		if p.RootOnly {
@@ -169,4 +170,4 @@ func keylimeCertificates() []keylimeCertificate {
 		certs = append(certs, keylimeCertificate{c, p.Component})
 	}
 	return certs
-}
+})
