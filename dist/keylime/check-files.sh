@@ -72,6 +72,9 @@ check_path() {
 check_dir() {
 	check_path "$1"
 	[ -d "$1" ] || return 0
+	# One find rules out the usual case, in which every file is regular and safe.
+	unusual=$(find "$1/" -mindepth 1 -maxdepth 1 ! -type d \( ! -type f -o ! -user 0 -o -perm /022 \) -printf yes -quit)
+	[ -n "$unusual" ] || return 0
 	for file in "$1"/* "$1"/.*; do
 		[ -d "$file" ] || check_path "$file"
 	done
