@@ -55,7 +55,7 @@ func TestAgentIsReplacedOnlyIfNoVerdictIsLost(t *testing.T) {
 		"new-settings delete-fails":          "attested refused DELETE",
 		"new-settings slow-deletion":         "pending DELETE ADD",
 		"new-settings violation":             "failing violation",
-		"new-settings violation reset":       "pending DELETE ADD",
+		"new-settings violation poll reset":  "pending DELETE ADD",
 
 		"new-settings other-ak registers":       "attested new-ak",
 		"new-settings other-ak registers reset": "pending DELETE ADD",

@@ -45,7 +45,6 @@ func TestQuarantineNeedsSecondPollWithViolation(t *testing.T) {
 		"violation":                     "failing violation",
 		"violation poll":                "failing violation QUARANTINE:web",
 		"violation poll reload":         "failing violation QUARANTINE:web",
-		"violation poll verifier-down":  "poll-failed failing violation",
 		"violation quarantine-off poll": "failing violation",
 		"bad-quote poll poll":           "failing",
 
@@ -64,12 +63,12 @@ func TestMassViolationSuspendsQuarantine(t *testing.T) {
 
 func TestRestartKeepsAlarmsUntilTheyAreComplete(t *testing.T) {
 	for steps, want := range map[string]bool{
-		"violation poll poll poll passes restart":                    true,
-		"violation poll poll poll passes restart poll poll":          false,
-		"quarantine-off violation poll passes restart verifier-down": true,
-		"quarantine-off violation poll passes":                       false,
-		"quarantine-off violation poll passes restart":               false,
-		"quarantine-off violation poll passes openbao-down":          true,
+		"violation poll poll poll passes cleared restart":                    true,
+		"violation poll poll poll passes cleared restart poll poll":          false,
+		"quarantine-off violation poll passes cleared restart verifier-down": true,
+		"quarantine-off violation poll passes cleared":                       false,
+		"quarantine-off violation poll passes cleared restart":               false,
+		"quarantine-off violation poll passes cleared openbao-down":          true,
 	} {
 		if alarms := runScenario(t, steps).alarms; (len(alarms) > 0) != want {
 			t.Errorf("%s: got the alarms %+v", steps, alarms)

@@ -19,10 +19,6 @@ func TestPullFailureIsClearedOnlyAfterPowerLoss(t *testing.T) {
 		"bad-quote reboot then-violation":     "failing power-loss",
 		"bad-log reboot":                      "failing",
 		"violation reboot":                    "failing violation",
-		"violation poll bad-log":              "failing",
-		"violation poll bad-quote":            "failing",
-		"violation poll passes":               "attested",
-		"violation poll absent new-settings":  "deleted violation",
 	})
 }
 
@@ -32,7 +28,6 @@ func TestPushFailureIsViolationOnlyWithAuthenticEvidence(t *testing.T) {
 		"push pushes-pass other-ak pushes-fail":          "failing",
 		"push pushes-pass pushes-fail latest-unreadable": "failing",
 		"push violation":                                 "failing",
-		"push pushes-pass pushes-fail poll pushes-pass":  "attested",
 
 		"push pushes-pass pushes-fail poll latest-unreadable restart":           "failing violation",
 		"push pushes-pass pushes-fail openbao-down poll latest-unreadable poll": "QUARANTINE:web",

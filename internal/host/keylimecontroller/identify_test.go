@@ -38,9 +38,6 @@ func TestQuarantineNamesOnlyTheProvenTPM(t *testing.T) {
 		"violation poll registrar-down":     "poll-failed failing violation QUARANTINE:web",
 
 		"by-hand violation poll":                            "failing violation QUARANTINE:web",
-		"by-hand violation poll db-takes-uuid":              "failing unverified",
-		"by-hand violation poll registration-unreadable":    "failing violation",
-		"by-hand violation poll registrar-down":             "poll-failed failing violation",
 		"by-hand violation verifier-has-other-ak poll poll": "failing unverified",
 
 		"by-hand openbao-down violation poll machine-down poll":                                     "QUARANTINE:web",

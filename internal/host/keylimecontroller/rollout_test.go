@@ -77,7 +77,7 @@ func TestRebootedHostKeepsPolicyWhileNewPolicyIsHeldBack(t *testing.T) {
 		"old-policy given-up poll given-up":         {outcome: "given-up rollout DELETE ADD", policy: "old"},
 		"old-policy given-up poll given-up restart": {outcome: "pending DELETE ADD DELETE ADD", policy: "old"},
 		"old-policy given-up poll passes db-passes": {outcome: "pending DELETE ADD DELETE ADD", policy: "base"},
-		"old-policy violation reset":                {outcome: "failing rollout violation", policy: "old"},
+		"old-policy violation poll reset":           {outcome: "failing rollout violation", policy: "old"},
 		"old-policy given-up other-ak registers":    {outcome: "given-up new-ak", policy: "old"},
 		"old-policy given-up old-policy-deleted":    {outcome: "given-up rollout", policy: "old"},
 		"old-policy poll absent":                    {outcome: "not-added rollout"},
