@@ -396,9 +396,6 @@ func TestRiskyWritesReturnWarnings(t *testing.T) {
 		"no baseline": {func() *logical.Response {
 			return f.write("role/boot", map[string]any{"way_in": "allow-list", "pcrs": "7", "baselines": "nope", "pcr_values": "enforce"})
 		}, "unknown baselines: nope"},
-		"restarts each second": {func() *logical.Response {
-			return f.write("role/often", map[string]any{"way_in": "allow-list", "pcrs": "7", "renew_after": 1})
-		}, "restart services that often"},
 	} {
 		resp := tc.request()
 		if resp == nil || !strings.Contains(strings.Join(resp.Warnings, "\n"), tc.wantWarning) {

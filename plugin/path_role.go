@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/helper/tokenutil"
@@ -223,10 +222,6 @@ func addRoleWarnings(resp *logical.Response, r *role) {
 		if r.mode(check) != bootpolicy.Off && !slices.Contains(r.PCRs, pcr) {
 			resp.AddWarning(fmt.Sprintf("%s needs PCR %d, which is not in pcrs: every host would be refused", bootCheckFields[check], pcr))
 		}
-	}
-	if r.RenewAfter > 0 && r.RenewAfter < time.Hour {
-		resp.AddWarning(fmt.Sprintf("renew_after=%s: with omen-agent v0.2.0 or older, hosts renew and restart services that often. Newer versions do so "+
-			"at most ten times in the lifetime of a certificate", r.RenewAfter))
 	}
 	if slices.Contains(r.EKClasses, attest.ClassVirtual) {
 		resp.AddWarning("ek_classes=virtual: anyone who controls the hypervisor or emulator can impersonate any of its TPMs")

@@ -41,7 +41,7 @@ type Report struct {
 	CreatesLoginKey bool `json:"creates_login_key,omitempty"`
 
 	// LocalRoots lists those of Roots that the host's administrator has configured, as opposed to roots from
-	// OpenBao. It is nil after a manual setup, or if the host or the plugin is too old for it.
+	// OpenBao. It is nil after a manual setup. A stored report may also lack it.
 	LocalRoots []string `json:"local_roots,omitzero"`
 
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
@@ -51,7 +51,7 @@ type Report struct {
 	SettingsDigest   string   `json:"settings_digest,omitempty"`
 	EditedSettings   []string `json:"edited_settings,omitempty"`   // changed by hand
 	UnlistedSettings []string `json:"unlisted_settings,omitempty"` // no longer in fleet.toml, but not pruned
-	// Settings is nil if the host or the plugin is too old for it, or if it does not fit the report.
+	// Settings is nil if it does not fit the report.
 	Settings []Setting `json:"settings,omitzero"`
 }
 
@@ -68,7 +68,7 @@ type Certificate struct {
 	Serial string `json:"serial,omitempty"` // empty if no certificate is installed
 	State  State  `json:"state"`
 	// Observed is more exact than State: in-use, not-in-use, installed, stopped, failed, restarting or
-	// unknown. It is empty if nothing is installed, or if the host or the plugin is too old for it.
+	// unknown. It is empty if nothing is installed. A stored report may also lack it.
 	Observed string `json:"observed,omitempty"`
 }
 

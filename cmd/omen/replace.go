@@ -14,7 +14,7 @@ type replaceCommand struct {
 	Yes        bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
-// Help returns the long description for "omen replace --help".
+// Help returns the long description for "omen replace-tpm --help".
 func (*replaceCommand) Help() string {
 	return `The host keeps its name and permissions. Its old TPM is banned. If fleet.toml lists the host's tpm, update
 it there too.`

@@ -72,7 +72,7 @@ func TestInterruptedApplyUndoesApproval(t *testing.T) {
 	}
 }
 
-func (*fakeRunner) Renew(context.Context, *fleet.Host, ...string) error { return nil }
+func (*fakeRunner) Renew(context.Context, *fleet.Host) error { return nil }
 
 // alreadyJoinedRunner simulates a machine that has joined before under another name, so it logs in
 // only when it renews.

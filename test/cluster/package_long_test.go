@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/wait"
 )
 
 // TestRollingUpgradeFromPackage upgrades three nodes in turn, starting from the v0.1.0 package,
@@ -86,7 +87,7 @@ mv "$3"/noarch/*.rpm "$3/released.rpm"`,
 // pluginDir is the directory in which the packages install the plugin binaries.
 const pluginDir = "/usr/lib/openbao/plugins"
 
-// buildLegacyPackage builds a package that resembles v0.2a: it has no maintainer
+// buildLegacyPackage builds a package that resembles the earliest ones: it has no maintainer
 // scripts, and its binary has no version in its name. The package also contains a file with a
 // version in its name, as later packages do.
 func (pm packageManager) buildLegacyPackage(t *testing.T) string {
@@ -190,4 +191,30 @@ func (cl *testCluster) upgradeByPackage(pm packageManager, path string) error {
 	// The cluster was set up by hand, so omen init needs its address.
 	cl.runOmen(0, "to "+packageVersion(path), "init", "--yes", "--address", cl.Nodes[0].Address)
 	return nil
+}
+
+// waitForHeartbeats waits until the leader lists every node in sys/ha-status. A standby is missing
+// from that list until its first heartbeat to a new leader, and "omen init" then refuses to run.
+func (cl *testCluster) waitForHeartbeats() {
+	cl.t.Helper()
+	client := must.Get(cl.Nodes[0].AdminClient())(cl.t)
+	wait.For(cl.t, time.Minute, "the leader to list every node", func() bool {
+		status, err := client.Sys().HAStatusWithContext(cl.t.Context())
+		return err == nil && len(status.Nodes) == len(cl.Nodes)
+	})
+}
+
+// runOmen runs bin/omen as the administrator, and checks its exit code and that its output contains
+// want.
+func (cl *testCluster) runOmen(code int, want string, args ...string) {
+	cl.t.Helper()
+	admin, err := cl.Nodes[0].AdminClient()
+	must.OK(cl.t, err)
+	command := exec.CommandContext(cl.t.Context(), "../../bin/omen", args...)
+	command.Env = []string{"HOME=" + cl.t.TempDir(), "BAO_ADDR=" + cl.Nodes[0].Address, "BAO_CACERT=" + cl.CAFile, "BAO_TOKEN=" + admin.Token()}
+	output, err := command.CombinedOutput()
+	if command.ProcessState.ExitCode() != code || !strings.Contains(string(output), want) {
+		cl.t.Fatalf("omen %v: want exit code %d and %q, got %v:\n%s", args, code, want, err, output)
+	}
+	cl.t.Logf("omen %v:\n%s", args, output)
 }

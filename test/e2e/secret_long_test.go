@@ -429,7 +429,7 @@ func TestSecretsUnsealOnlyInKnownBootStates(t *testing.T) {
 	h.checkCommand(t, 0, "secrets")
 	h.checkCommand(t, 0, "doctor --all", "/restic: password")
 	h.putSecret(t, "shared/wifi", "/", "bad")
-	h.checkCommand(t, 0, fmt.Sprintf("announce 7=%x", newPCR))
+	h.checkCommand(t, 0, fmt.Sprintf("prepare-update 7=%x", newPCR))
 	h.reboot(t)
 	h.extendPCR7(t)
 	h.checkCommand(t, 0, "unseal")

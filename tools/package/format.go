@@ -61,7 +61,7 @@ func (b builder) writePackage(spec packageSpec, architecture string, f format, c
 		Section: spec.section, Priority: "optional", Maintainer: maintainer, Homepage: homepage,
 		Description: spec.summary + "\n" + spec.description, MTime: b.Date, DisableGlobbing: true,
 		Overridables: nfpm.Overridables{
-			Contents: contents, Depends: spec.depends[f.baseFormat], Recommends: spec.recommends[f.baseFormat], Provides: spec.provides,
+			Contents: contents, Depends: spec.depends[f.baseFormat], Recommends: spec.recommends[f.baseFormat],
 			Scripts: nfpm.Scripts{PreInstall: scripts["preinst"], PostInstall: scripts["postinst"], PreRemove: scripts["prerm"], PostRemove: scripts["postrm"]},
 			RPM: nfpm.RPM{
 				Summary: strings.ToUpper(spec.summary[:1]) + spec.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,

@@ -13,8 +13,7 @@ import (
 )
 
 // base64Suffix marks a secret key whose value is base64-encoded binary data. It contains a colon,
-// which is invalid in the file names of secrets. Earlier versions therefore reject such keys, and
-// no key that they accept changes its meaning.
+// which is invalid in the file names of secrets. No key of a text value can therefore end with it.
 const base64Suffix = ":base64"
 
 // decodeValue returns the file name and the content for one key of a secret.

@@ -130,7 +130,7 @@ func removeUnusedLoginKey(p *plan.Plan, name string) {
 		return
 	}
 	p.Bao.IfAllowed(func(bao *openbao.Client) {
-		if status, _ := bao.LoginKey(name); status != nil {
+		if status := bao.LoginKey(name); status != nil {
 			p.Add("delete the login key of "+name, openbao.Delete(bao.HostPath(name)))
 		}
 	})

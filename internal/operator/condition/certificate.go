@@ -61,8 +61,8 @@ func OfCertificate(c Certificate, now time.Time) (codes []Code) {
 	return codes
 }
 
-// ObservedState returns the state that a host reports for a certificate. An older omen-agent or plugin
-// has only [report.State], so the host's alarms must then tell a stopped service from a fault.
+// ObservedState returns the state that a host reports for a certificate. A stored report may
+// have only [report.State], so the host's alarms must then tell a stopped service from a fault.
 func ObservedState(c report.Certificate, r *report.Report) observed.State {
 	_, hasStopped := r.Alarm(alarm.KindStopped)
 	_, hasFault := r.Alarm(alarm.KindNotServed)

@@ -26,10 +26,10 @@ func TestCertificateStateComesFromItsOwnEntry(t *testing.T) {
 		"idle client":                {report.NotAsked, "stopped", nil, nil},
 		"between crashes":            {report.Served, "restarting", nil, []Code{NotServed}},
 		"newer agent":                {report.Served, "something-new", nil, []Code{NotServed}},
-		"older agent, served":        {report.Served, "", both, nil},
-		"older agent, client":        {report.NotAsked, "", both, nil},
-		"older agent, stopped":       {report.NotServed, "", stopped, []Code{Stopped}},
-		"older agent, fault":         {report.NotServed, "", both, []Code{NotServed}},
+		"only a state, served":       {report.Served, "", both, nil},
+		"only a state, client":       {report.NotAsked, "", both, nil},
+		"only a state, stopped":      {report.NotServed, "", stopped, []Code{Stopped}},
+		"only a state, fault":        {report.NotServed, "", both, []Code{NotServed}},
 	} {
 		state := ObservedState(report.Certificate{Serial: "01", State: tc.state, Observed: tc.observed}, &report.Report{Alarms: tc.alarms})
 		if got := OfCertificate(Certificate{Exists: true, State: tc.state, Observed: state}, time.Now()); !slices.Equal(got, tc.want) {

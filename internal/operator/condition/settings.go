@@ -39,7 +39,7 @@ func OfSettings(r *report.Report, wanted settings.Set, o SettingsOptions) Settin
 		Diff:     diff,
 		Current:  current,
 	}
-	if r.Settings == nil && !o.Prune { // an earlier release reports no checksums
+	if r.Settings == nil && !o.Prune { // the report has no checksums
 		found.Unpruned = r.UnlistedSettings
 	}
 	return found

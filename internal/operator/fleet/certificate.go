@@ -63,8 +63,7 @@ func (c Certificate) RoleFields() map[string]any {
 		"not_after_bound": "forbid", "not_before_bound": "forbid",
 		"no_store": false, "generate_lease": false,
 	})
-	// Only a lifetime above the default needs the TTL marker. max_ttl enforces a shorter lifetime
-	// even for older agents.
+	// Only a lifetime above the default needs the TTL marker. max_ttl enforces a shorter lifetime.
 	if c.TTL > pkirole.DefaultTTL {
 		fields[pkirole.TTLMarker] = true
 	}

@@ -85,7 +85,7 @@ func ServerAddresses(bao *openbao.Client) (addresses []string) {
 }
 
 // importHost converts a host record and its PKI roles. It includes the TPM ID only if the host has
-// not logged in yet. For other hosts, OpenBao already has the ID, and "omen replace" may change it.
+// not logged in yet. For other hosts, OpenBao already has the ID, and "omen replace-tpm" may change it.
 func (inv *Inventory) importHost(record openbao.Host, roles []*pkirole.Role, policy openbao.Rules, defaults Defaults) *Host {
 	h := &Host{Name: record.Name, EnforceBoot: len(record.PCRDigests) > 0, SignedBoot: record.SignedBoot}
 	h.LoginKey = record.LoginKey

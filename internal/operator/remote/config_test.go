@@ -122,8 +122,8 @@ func TestRenewRetriesWhileDaemonHoldsLock(t *testing.T) {
 1) echo "omen-agent: error: install: another omen-agent is installing (lock /var/lib/omen-agent/install.lock)" >&2; exit 7 ;;
 3) echo "omen-agent: error: install: no space" >&2; exit 7 ;;
 esac`)
-	must.OK(t, new(Client).Renew(t.Context(), server.host, "nginx"))
-	checkError(t, new(Client).Renew(t.Context(), server.host, "nginx"), "no space", "")
+	must.OK(t, new(Client).Renew(t.Context(), server.host))
+	checkError(t, new(Client).Renew(t.Context(), server.host), "no space", "")
 }
 
 func TestRenewalWarnsAboutUnverifiedCertificates(t *testing.T) {

@@ -3,7 +3,9 @@
 package setup
 
 import (
+	"crypto/x509"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -108,4 +110,21 @@ func (a *authority) otherUseOfRoot(bao *openbao.Client) string {
 		return "it also issues certificates through " + abbreviate(roles)
 	}
 	return ""
+}
+
+// abbreviate joins the first ten names, and counts the others.
+func abbreviate(names []string) string {
+	const limit = 10
+	if len(names) <= limit {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
+}
+
+// pathLength returns the maximum number of CAs allowed below ca (RFC 5280 section 4.2.1.9).
+func pathLength(ca *x509.Certificate) int {
+	if ca.MaxPathLen > 0 || ca.MaxPathLenZero {
+		return ca.MaxPathLen
+	}
+	return math.MaxInt
 }

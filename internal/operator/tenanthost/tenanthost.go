@@ -114,7 +114,7 @@ func (p *Policies) add(ctx context.Context, name, file string) (int, error) {
 	if err := json.Unmarshal(output, &result); err != nil || result.Policy != name {
 		return 0, fmt.Errorf(`"omen runtime-policy add" has printed %.100q on %s`, output, tenant.Name)
 	}
-	if result.Added > 0 && !result.InUse {
+	if !result.InUse { // even if it has added nothing, because an earlier run may have just changed the policy
 		return result.Added, errhint.Errorf("upgrade omen on "+tenant.Name+", then run the same command again", "omen on %s is too old to wait for the verifier", tenant.Name)
 	}
 	return result.Added, nil

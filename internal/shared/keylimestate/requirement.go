@@ -56,7 +56,7 @@ type ClockStatus struct {
 	Unattested int  `json:"unattested,omitempty"` // set only with Stopped
 	Hosts      int  `json:"hosts,omitempty"`      // set only with Stopped
 
-	// Names lists the first of the hosts that Unattested counts. An earlier auth method omits it.
+	// Names lists the first of the hosts that Unattested counts.
 	Names []string `json:"names,omitempty"`
 }
 

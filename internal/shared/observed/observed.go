@@ -5,7 +5,7 @@
 package observed
 
 // State is the observed condition of the service that uses a certificate or a secret. It is empty if
-// nothing is installed, or if omen-agent or the plugin is too old to report it.
+// nothing is installed, or if a stored report lacks it.
 type State string
 
 // The states that omen-agent reports.

@@ -67,14 +67,14 @@ func IsBuiltIn(name string) bool {
 	return BuiltInProfile(name) != nil || slices.ContainsFunc(keylimeCertificates(), func(p keylimeCertificate) bool { return p.component == name })
 }
 
-// programsInV02 lists the programs that omen-agent v0.2 supports, in display order.
+// programsInV02 lists the programs that v0.2 had, in display order.
 var programsInV02 = []string{"nginx", "apache", "haproxy", "postgresql", "verifier", "registrar", "tenant", "agent"}
 
-// SupportedByV02 reports whether omen-agent v0.2 supports the named program. That version rejects all
-// other names.
+// SupportedByV02 reports whether v0.2 had the named program, so that a stored agent.toml or policy
+// for it may be in that version's form.
 func SupportedByV02(name string) bool { return slices.Contains(programsInV02, name) }
 
-// SortNames returns program names without duplicates. The programs that v0.2 supports come first,
+// SortNames returns program names without duplicates. The web servers, PostgreSQL and Keylime come first,
 // followed by the others in alphabetical order.
 func SortNames(names []string) []string {
 	sorted := slices.DeleteFunc(slices.Clone(programsInV02), func(name string) bool { return !slices.Contains(names, name) })

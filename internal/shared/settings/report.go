@@ -8,7 +8,7 @@ import (
 	"funlab.casa/omen/attest/report"
 )
 
-// maxReportedKeys keeps the lists that earlier releases read below the size limit of a report.
+// maxReportedKeys keeps the lists of edited and unlisted keys below the size limit of a report.
 const maxReportedKeys = 8
 
 // unknownValue stands for a reported value that is not the wanted value. It is not valid TOML.

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -17,7 +16,7 @@ import (
 const buildPackageScript = `umask 022; mkdir -p deb/DEBIAN deb/usr/bin
 printf 'the content of /usr/bin/omen-agent' >deb/usr/bin/omen-agent; chmod +x deb/usr/bin/omen-agent
 version=$(omen-agent version | sed 's/^omen-agent v//; s/-/~/')
-printf '%s\n' 'Package: omen-agent' "Version: $version-1" "Architecture: $(dpkg --print-architecture)" 'Provides: ` + loginkey.PackageCapability + `' >deb/DEBIAN/control
+printf '%s\n' 'Package: omen-agent' "Version: $version-1" "Architecture: $(dpkg --print-architecture)" >deb/DEBIAN/control
 dpkg-deb --build deb agent.deb`
 
 func TestPackageIsAllowedBeforeHostGetsIt(t *testing.T) {

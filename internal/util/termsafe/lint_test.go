@@ -18,7 +18,7 @@ import (
 // unfinishedCommandPattern matches a string that ends in the middle of a shell command. Anything appended to
 // such a string becomes part of an argument.
 var unfinishedCommandPattern = regexp.MustCompile(`(?:^|[ ($])(?:bao (?:read|write|patch|delete|list|token|auth|operator)|` +
-	`omen (?:join-line|approve|host|quarantine|enable|replace|replace-tpm|remove|release|unban|baseline)|omen-agent [a-z]+ --|ssh -|mount -|sudo|` +
+	`omen (?:join-command|approve|host|quarantine|enable|replace-tpm|remove|unban|baseline)|omen-agent [a-z]+ --|ssh -|mount -|sudo|` +
 	`systemctl|journalctl|keylime_tenant|useradd|fuser|namei|chattr|chown|chmod|mkdir|rm|mv|ln|cp)(?: [^ :;,"]+)* [^ :;,"]*$`)
 
 // TestProductCodeEscapesPrintedValues is a lint check of the product's source code. Packages in cmd
