@@ -142,7 +142,7 @@ func (r quarantineRequest) skipReason(h *host, isKeylimeServer bool) quarantine.
 	case h.State != hostActive:
 		return quarantine.Disabled
 	case isKeylimeServer:
-		return quarantine.Own // released agents reject any new outcome
+		return quarantine.Own // attestation depends on a server, as it does on the caller
 	case h.StateChange.At.After(r.failingSince):
 		return quarantine.Enabled
 	}

@@ -41,28 +41,26 @@ func TestRoutineOperationPages(t *testing.T) {
 	})
 }
 
-// TestUpgradePage upgrades a fleet from v0.2b, and downgrades it again.
+// TestUpgradePage upgrades a fleet from the previous build, and downgrades it again.
 func TestUpgradePage(t *testing.T) {
-	f := newReleasedFleet(t, releases.V02b)
-	f.bao.mustRun("ln -s " + releases.V02b + " old")
+	f := newReleasedFleet(t, releases.Previous)
+	f.bao.mustRun("ln -s " + releases.Previous + " old")
 	module := must.Get(filepath.Abs("../.."))(t)
 	const path = "docs/upgrade.md#upgrade-omen"
 	const versions = "omen version && bao read -field=running_plugin_version sys/auth/tpm && ssh web3 omen-agent version"
+	oldVersion := strings.TrimPrefix(f.bao.mustRun("omen version"), "omen ")
 	certificate := f.web.installedCertificate()
 
 	runPage(t, module, page{path: path}, f.bao, f.web)
-	if output := f.bao.mustRun(versions); strings.Contains(output, "v0.2.0") {
+	if output := f.bao.mustRun(versions); strings.Contains(output, oldVersion) {
 		t.Errorf("versions after the upgrade:\n%s", output)
 	}
 	if f.web.installedCertificate() != certificate {
 		t.Error("the upgrade has renewed the certificate")
 	}
 
-	// The notes on older builds require this for a build without login keys.
-	f.bao.WriteFile("/root/fleet.toml", fleetFile+"login_key = false\n")
-	f.bao.mustRun("omen apply --yes")
-	runPage(t, module, page{path: "docs/upgrade.md#downgrade"}, f.bao, f.web)
-	if output := f.bao.mustRun(versions); strings.Count(output, "v0.2.0") != 3 {
+	runPage(t, module, page{path: "docs/upgrade.md#downgrade", values: map[string]string{"OLD_VERSION": oldVersion}}, f.bao, f.web)
+	if output := f.bao.mustRun(versions); strings.Count(output, oldVersion) != 3 {
 		t.Errorf("versions after the downgrade:\n%s", output)
 	}
 }

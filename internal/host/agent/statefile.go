@@ -21,8 +21,7 @@ import (
 )
 
 const (
-	// stateFileName is the name of the state file in the state directory. Earlier releases also
-	// read the Record from this file.
+	// stateFileName is the name of the state file in the state directory.
 	stateFileName = "status.json"
 	// stateFileVersion increases when a JSON key changes its meaning, but not when a key is added.
 	stateFileVersion = 1

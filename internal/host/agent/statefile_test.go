@@ -76,9 +76,7 @@ func TestLegacyStateFilesAreMigrated(t *testing.T) {
 	}
 }
 
-// After a downgrade, an earlier release must find the renewal record and the announcements in its
-// own format.
-func TestEarlierReleasesCanReadStateFiles(t *testing.T) {
+func TestAnnouncementsSurviveCorruptStateFile(t *testing.T) {
 	a := newAgentWithStateDir(t.TempDir())
 	a.newRenewal().recordResult(t.Context(), &Outcome{Host: "spire"}, nil)
 	var status map[string]any

@@ -95,7 +95,7 @@ type Lock struct {
 func (c *Client) fleetPath() string { return c.AuthPath + "/fleet" }
 
 // FleetLock reads the fleet lock. It returns nil for a plugin older than v0.2.0, which does not
-// have that endpoint.
+// have that endpoint. "omen init" reads the lock before it upgrades such a plugin, and with it its stored data.
 func (c *Client) FleetLock() *Lock {
 	child := c.Child()
 	lock := Get[*Lock](child, c.fleetPath())

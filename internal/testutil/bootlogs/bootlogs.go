@@ -74,7 +74,7 @@ func Encode(t testing.TB, events []eventlog.Event) []byte {
 	return log
 }
 
-// An OldRecord holds the JSON that Preview 2 wrote when it accepted a boot.
+// An OldRecord holds the JSON that the plugin of commit ae121921 wrote when it accepted a boot.
 type OldRecord struct {
 	Policy, Facts json.RawMessage
 	ID            string
