@@ -47,7 +47,7 @@ func (s *server) timePlans(ctx context.Context, o Options, count int) (map[strin
 	var planTimes, readTimes, statusTimes []float64
 	for range 5 {
 		start := time.Now()
-		if _, diff := rollout.Apply(bao, job); len(diff.OutOfSyncHosts()) > 0 {
+		if _, diff := rollout.NewPlan(bao, job); len(diff.OutOfSyncHosts()) > 0 {
 			bao.Failf("", "%d hosts are not as the file says", len(diff.OutOfSyncHosts()))
 		}
 		planTimes = append(planTimes, time.Since(start).Seconds())
@@ -95,7 +95,7 @@ func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *ope
 	if job.Fleet, err = file.Parse("fleet.toml", []byte(fleetTOML.String())); err != nil {
 		return nil, job, err
 	}
-	plan, _ := rollout.Apply(bao, job)
+	plan, _ := rollout.NewPlan(bao, job)
 	bao.Fail(plan.Execute())
 	// A host is healthy only if it was seen after the login settings were written.
 	bao.Fail(wait.NextSecond(ctx))

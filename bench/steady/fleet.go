@@ -112,7 +112,7 @@ func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*hos
 	if err != nil {
 		return "", nil, err
 	}
-	plan, _ = rollout.Apply(operator, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnResult: func(*rollout.Result) {}})
+	plan, _ = rollout.NewPlan(operator, rollout.Rollout{Fleet: file, Options: planner.Options{NoSSH: true}, OnResult: func(*rollout.Result) {}})
 	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen apply: %w", err)
 	}

@@ -28,7 +28,7 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r rollout
 		}
 	}
 	r.OnlyHosts = slices.Sorted(maps.Keys(r.Downloads))
-	plan, diff := rollout.Apply(bao, r)
+	plan, diff := rollout.NewPlan(bao, r)
 	if err := plan.Err(); err != nil {
 		return err
 	}

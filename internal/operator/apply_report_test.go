@@ -23,7 +23,7 @@ func TestReportDoesNotInvalidatePlan(t *testing.T) {
 	path := report.Path(fleettest.AuthPath, "web")
 	must.OK(t, web.Post(path, []byte(`{"version": "1", "wildcards": true}`)))
 
-	p, _ := rollout.Apply(bao, newTestRollout(t, bao, os.Getenv("BAO_ADDR"), table+"nginx = ['web.test', '*.apps.web.test']").Rollout)
+	p, _ := rollout.NewPlan(bao, newTestRollout(t, bao, os.Getenv("BAO_ADDR"), table+"nginx = ['web.test', '*.apps.web.test']").Rollout)
 	must.OK(t, web.Post(path, []byte(`{"version": "1"}`)))
 	must.OK(t, p.Execute())
 }

@@ -47,14 +47,14 @@ func newTestRollout(t *testing.T, bao *openbao.Client, address, hosts string) *t
 }
 
 func (r *testRollout) apply(ctx context.Context) error {
-	p, _ := rollout.Apply(r.bao.WithContext(ctx), r.Rollout)
+	p, _ := rollout.NewPlan(r.bao.WithContext(ctx), r.Rollout)
 	p.LockTTL = r.lockTTL
 	return p.Execute()
 }
 
 func (r *testRollout) diff(t *testing.T) *planner.Diff {
 	t.Helper()
-	p, diff := rollout.Apply(r.bao, r.Rollout)
+	p, diff := rollout.NewPlan(r.bao, r.Rollout)
 	must.OK(t, p.Err())
 	return diff
 }
@@ -115,8 +115,8 @@ func TestApplyRejectsStalePlan(t *testing.T) {
 	address := os.Getenv("BAO_ADDR")
 	rolloutA := newTestRollout(t, bao, address, "[host.a]\ntpm=\""+testTPMID(1)+"\"\nnginx=[\"a.test\"]\n")
 	rolloutB := newTestRollout(t, bao, address, "[host.b]\ntpm=\""+testTPMID(2)+"\"\nnginx=[\"b.test\"]\n")
-	first, _ := rollout.Apply(bao, rolloutA.Rollout)
-	second, _ := rollout.Apply(bao, rolloutB.Rollout)
+	first, _ := rollout.NewPlan(bao, rolloutA.Rollout)
+	second, _ := rollout.NewPlan(bao, rolloutB.Rollout)
 	must.OK(t, first.Execute())
 	if err := second.Execute(); err == nil || !strings.Contains(err.Error(), "changed the fleet at") {
 		t.Errorf("stale plan: %v", err)
@@ -129,7 +129,7 @@ func TestApplyRejectsStalePlan(t *testing.T) {
 		t.Error("the changes of one operator were lost")
 	}
 	f.Patch(fleettest.PKIPath+"/roles/a.nginx", map[string]any{"ttl": "1h"})
-	third, _ := rollout.Apply(bao, rolloutA.Rollout)
+	third, _ := rollout.NewPlan(bao, rolloutA.Rollout)
 	f.Patch(fleettest.PKIPath+"/roles/a.nginx", map[string]any{"client_flag": true})
 	if err := third.Execute(); err == nil || !strings.Contains(err.Error(), "was changed after the plan was made") {
 		t.Errorf("after a change with the bao CLI: %v", err)

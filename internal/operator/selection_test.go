@@ -197,12 +197,12 @@ func TestOneHostCannotGainNameOfAnother(t *testing.T) {
 	} {
 		must.OK(t, r.apply(t.Context()))
 		takeAway()
-		earlier, _ := rollout.Apply(bao.Child(), r.Rollout)
+		earlier, _ := rollout.NewPlan(bao.Child(), r.Rollout)
 		must.OK(t, earlier.Err())
 		f.WritePKIRole(fleettest.PKIPath, "db.nginx", []string{"web.test"}, nil)
 		immediate := r.Rollout
 		immediate.Immediate = true
-		later, _ := rollout.Apply(bao.Child(), immediate)
+		later, _ := rollout.NewPlan(bao.Child(), immediate)
 		baostub.CheckText(t, fmt.Sprint(name, ", in the plan: ", later.Err()), "belongs to host db", "")
 		baostub.CheckText(t, fmt.Sprint(name, ", under the lock: ", earlier.Execute()), "belongs to host db", "")
 		f.Delete(fleettest.PKIPath + "/roles/db.nginx")

@@ -91,7 +91,7 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 			for request, response := range tc.responses {
 				r.Set(request, response)
 			}
-			p, _ := Apply(r.Client, Rollout{Fleet: mustParse(t, tc.file), OnlyHosts: tc.only, Options: planner.Options{Version: tc.version}, Runner: r})
+			p, _ := NewPlan(r.Client, Rollout{Fleet: mustParse(t, tc.file), OnlyHosts: tc.only, Options: planner.Options{Version: tc.version}, Runner: r})
 			got := strings.Join(p.Commands(), "\n")
 			if p.Err() != nil {
 				got = p.Err().Error()
@@ -130,7 +130,7 @@ func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
 			if tc.newPolicy {
 				attest = "'next'"
 			}
-			p, _ := Apply(r.Client, Rollout{
+			p, _ := NewPlan(r.Client, Rollout{
 				Fleet: mustParse(t, file+attest), OnlyHosts: hosts, Options: planner.Options{NamedHosts: hosts, NoSSH: true}, OnResult: func(*Result) {},
 			})
 			must.OK(t, p.Err())

@@ -1,4 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package rollout implements "omen plan" and "omen apply". Start reading at [Apply].
+// Package rollout implements "omen plan" and "omen apply". Start reading at [NewPlan].
 package rollout

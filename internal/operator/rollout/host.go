@@ -21,7 +21,7 @@ import (
 
 const maxParallelHosts = 8
 
-// applier executes the plan of [Apply] while the fleet lock is held.
+// applier executes the plan of [NewPlan] while the fleet lock is held.
 type applier struct {
 	Rollout
 	observed    *planner.Observed
@@ -105,7 +105,7 @@ func (a *applier) applyConcurrently(bao *openbao.Client, hosts []*planner.HostDi
 const maxIdleConnections = 64
 
 // disconnect closes the connection to a host that is done. A host that needs its EK certificate continues in
-// a second plan, so the caller of [Apply] disconnects it.
+// a second plan, so the caller of [NewPlan] disconnects it.
 func (a *applier) disconnect(ctx context.Context, d *planner.HostDiff, r *Result) {
 	if d.SSH == "" {
 		return

@@ -85,7 +85,7 @@ func TestPackageWaitsForPluginThatRecordsLoginKeys(t *testing.T) {
 		lock := r.Client.FleetLock()
 		lock.RecordsLoginKeys = tc.isPluginCurrent
 		r.Set("auth/tpm/fleet", lock)
-		p, _ := Apply(r.Client, Rollout{Fleet: mustParse(t, "[host.new]\n"), HasPackages: tc.hasPackages, Runner: r})
+		p, _ := NewPlan(r.Client, Rollout{Fleet: mustParse(t, "[host.new]\n"), HasPackages: tc.hasPackages, Runner: r})
 		if got := strings.Contains(errhint.Of(p.Err()), "omen init"); got != tc.wantRefusal {
 			t.Errorf("%s: got %v", name, p.Err())
 		}

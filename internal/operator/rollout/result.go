@@ -16,7 +16,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// Result is the outcome of [Apply] for one host.
+// Result is the outcome of a plan for one host.
 type Result struct {
 	Host   string                        `json:"host"`
 	TPM    attest.TPMID                  `json:"tpm_id,omitempty"`
