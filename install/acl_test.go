@@ -85,8 +85,8 @@ func TestKeyACLSurvivesRenewalsAndReboots(t *testing.T) {
 		if !h.canRead(aclUID, key) || h.canRead(aclUID+1, key) {
 			t.Errorf("%s: the ACL is lost, or too wide", step.name)
 		}
-		if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
-			t.Errorf("%s: the ACL is reported as damage: %v, %v", step.name, damage, err)
+		if damage := must.Get(h.installer.Current())(t).Damage; len(damage) > 0 {
+			t.Errorf("%s: the ACL is reported as damage: %v", step.name, damage)
 		}
 	}
 }

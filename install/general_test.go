@@ -88,8 +88,8 @@ func TestSealedKeyFormatsStayOnTmpfs(t *testing.T) {
 		t.Fatalf("unsealed %v, %v", names, err)
 	}
 	h.checkFormats(item)
-	if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
-		t.Errorf("damage %v, %v", damage, err)
+	if damage := must.Get(h.installer.Current())(t).Damage; len(damage) > 0 {
+		t.Errorf("damage %v", damage)
 	}
 	otherItem := h.webItem()
 	formats, err := item.Files.Make(h.root, safefs.File{Name: "web.key", Content: otherItem.Key}, otherItem.Chain, nil)
@@ -97,8 +97,8 @@ func TestSealedKeyFormatsStayOnTmpfs(t *testing.T) {
 	foreign, _ := fileset.Find(formats, "tls.p12")
 	for name, content := range map[string]string{"tls.pem": "another", "tls.p12": string(foreign.Content)} {
 		must.OK(t, os.WriteFile(h.path("run/omen-agent/web/gen-000001/"+name), []byte(content), 0o640))
-		if damage, err := h.installer.Damage(); err != nil || len(damage) != 3 || damage[0].Harm != PlainLost || damage[0].Certificate != "web" {
-			t.Errorf("%s: damage %v, %v", name, damage, err)
+		if damage := must.Get(h.installer.Current())(t).Damage; len(damage) != 3 || damage[0].Harm != PlainLost || damage[0].Certificate != "web" {
+			t.Errorf("%s: damage %v", name, damage)
 		}
 		if _, err := h.installer.Unseal(t.Context(), fakeUnseal); err != nil {
 			t.Error(err)

@@ -57,9 +57,6 @@ type Installer struct {
 	// CheckDirectory, if set, is called before an operation changes the set's directory. An error stops
 	// that operation. Unseal still restores the keys, because they are stored elsewhere.
 	CheckDirectory func() error
-
-	// heldLock is set by WithLock. If it is nil, each installation takes the lock itself.
-	heldLock *Lock
 }
 
 // DefaultStateDir is the directory in which omen-agent stores its state.
@@ -126,26 +123,13 @@ const lockFile = "install.lock"
 // Lock is the install lock, which serializes all installations on a host. It is held until Close is
 // called.
 type Lock struct {
-	file *flock.Flock // nil if the lock was already held through Installer.WithLock
+	file *flock.Flock
 }
 
 // Close releases the lock.
-func (l *Lock) Close() error {
-	if l.file == nil {
-		return nil
-	}
-	return l.file.Close()
-}
+func (l *Lock) Close() error { return l.file.Close() }
 
-// WithLock returns a copy of the installer for a caller that already holds the install lock.
-func (i *Installer) WithLock(lock *Lock) *Installer {
-	clone := *i
-	clone.heldLock = lock
-	return &clone
-}
-
-// Lock takes the install lock, so that the caller can run several operations under it with
-// [Installer.WithLock]. It returns ErrBusy if the lock is already held.
+// Lock takes the install lock. It returns ErrBusy if the lock is already held.
 func (i *Installer) Lock() (*Lock, error) {
 	cfg := i.config()
 	state, err := generation.MakeState(cfg.Root, cfg.StateDir)
@@ -181,11 +165,10 @@ func (cfg installerConfig) tryLock() (*Lock, error) {
 	return &Lock{file: lock}, nil
 }
 
-// lockSet creates the certificate set's store and takes the install lock, unless the caller already
-// holds it.
+// lockSet creates the certificate set's store and takes the install lock.
 func (cfg installerConfig) lockSet() (*Lock, error) {
-	if err := generation.Make(cfg.Root, cfg.StateDir, cfg.Set.Name); err != nil || cfg.heldLock != nil {
-		return &Lock{}, err
+	if err := generation.Make(cfg.Root, cfg.StateDir, cfg.Set.Name); err != nil {
+		return nil, err
 	}
 	return cfg.tryLock()
 }

@@ -65,8 +65,8 @@ func TestRenewalMigratesLegacyLayout(t *testing.T) {
 			etc := h.snapshotWithModes("etc")
 			must.OK(t, h.renew(items...))
 			h.useLegacyLayout()
-			if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
-				t.Errorf("damage: %v, %v", damage, err)
+			if damage := must.Get(h.installer.Current())(t).Damage; len(damage) > 0 {
+				t.Errorf("damage: %v", damage)
 			}
 			must.OK(t, h.renew(tc.items(h)...))
 			h.checkLiveDir(tc.dir, items[0].Name)
@@ -194,9 +194,9 @@ func TestRenewalRepairsLiveDirectoryFromStore(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 	h.write(keylimeLiveDir+"/tenant.crt", "x", 0o644)
 	must.OK(t, os.Remove(h.path(keylimeLiveDir+"/ca.crt")))
-	damage, err := h.installer.Damage()
-	if err != nil || len(damage) != 2 {
-		t.Fatalf("%v, %v", damage, err)
+	damage := must.Get(h.installer.Current())(t).Damage
+	if len(damage) != 2 {
+		t.Fatal(damage)
 	}
 	must.OK(t, h.renew(carryOverAllExcept(h.allItems(), "registrar")...))
 	h.checkLiveDir(keylimeLiveDir, "tenant")

@@ -52,12 +52,12 @@ func TestExternalChangesAreReportedAsDamage(t *testing.T) {
 			if got, err := h.installer.Repair(); err != nil || !slices.Equal(got, []Damage{tc.want}) {
 				t.Errorf("repair: %+v, %v", got, err)
 			}
-			if got, err := h.installer.Damage(); err != nil || (len(got) == 0) != tc.want.Mended {
-				t.Errorf("afterwards: %+v, %v", got, err)
+			if got := must.Get(h.installer.Current())(t).Damage; (len(got) == 0) != tc.want.Mended {
+				t.Errorf("afterwards: %+v", got)
 			}
 			must.OK(t, h.renew(h.tenantItem())) // the damage must not block a renewal
-			if got, err := h.installer.Damage(); err != nil || len(got) > 0 {
-				t.Errorf("after a renewal: %+v, %v", got, err)
+			if got := must.Get(h.installer.Current())(t).Damage; len(got) > 0 {
+				t.Errorf("after a renewal: %+v", got)
 			}
 		})
 	}

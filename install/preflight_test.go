@@ -191,9 +191,9 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	must.OK(t, err)
 	must.OK(t, change.Close())
 	must.OK(t, os.Remove(filepath.Join(h.path("var/lib/omen-agent/keylime"), record.JournalName)))
-	stale, err := h.installer.StaleCertificates(t.Context(), all())
-	if err != nil || !slices.Equal(stale, []string{"registrar", "verifier", "verifier-client"}) {
-		t.Fatalf("behind: %v, %v", stale, err)
+	results, err := h.installer.ProbeServices(t.Context(), all())
+	if err != nil || !slices.Equal(results.Stale, []string{"registrar", "verifier", "verifier-client"}) {
+		t.Fatalf("behind: %v, %v", results.Stale, err)
 	}
 	must.OK(t, h.renewRegistrarOnly())
 	if h.pid("keylime_verifier") == before || h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
@@ -201,16 +201,16 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 	before = h.pid("keylime_verifier")
 	must.OK(t, h.renewRegistrarOnly())
-	if stale, err = h.installer.StaleCertificates(t.Context(), all()); err != nil || len(stale) != 0 || h.pid("keylime_verifier") != before {
-		t.Errorf("behind: %v, %v", stale, err)
+	if results, err = h.installer.ProbeServices(t.Context(), all()); err != nil || len(results.Stale) != 0 || h.pid("keylime_verifier") != before {
+		t.Errorf("behind: %v, %v", results.Stale, err)
 	}
 }
 
 func TestStalenessRequiresRunningService(t *testing.T) {
 	h := newTestHost(t)
 	items := []Item{h.item("registrar", keylime.Registrar)}
-	if stale, err := h.installer.StaleCertificates(t.Context(), items); len(stale) != 0 || err != nil && !errors.Is(err, ErrNotInstalled) {
-		t.Errorf("%v, %v", stale, err)
+	if results, err := h.installer.ProbeServices(t.Context(), items); len(results.Stale) != 0 || err != nil {
+		t.Errorf("%v, %v", results.Stale, err)
 	}
 	must.OK(t, h.renew(items...))
 	pid, err := strconv.Atoi(h.pid("keylime_registrar"))
@@ -218,7 +218,7 @@ func TestStalenessRequiresRunningService(t *testing.T) {
 	process, err := os.FindProcess(pid)
 	must.OK(t, err)
 	must.OK(t, process.Kill())
-	if stale, err := h.installer.StaleCertificates(t.Context(), items); len(stale) != 0 || err != nil {
-		t.Errorf("%v, %v", stale, err)
+	if results, err := h.installer.ProbeServices(t.Context(), items); len(results.Stale) != 0 || err != nil {
+		t.Errorf("%v, %v", results.Stale, err)
 	}
 }

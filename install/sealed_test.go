@@ -115,8 +115,8 @@ func TestUnsealedKeysExistOnlyOnTmpfs(t *testing.T) {
 	if h.servedSerial(keylime.Verifier) != h.installedSerial("verifier") {
 		t.Error("not served")
 	}
-	if damage, err := h.installer.Damage(); err != nil || len(damage) > 0 {
-		t.Errorf("%v, %v", damage, err)
+	if damage := must.Get(h.installer.Current())(t).Damage; len(damage) > 0 {
+		t.Errorf("%v", damage)
 	}
 }
 
@@ -324,8 +324,8 @@ func TestDetachReplacesKeySymlinksWithFiles(t *testing.T) {
 	if mode, uid := h.modeAndOwner(keylimeLiveDir + "/tenant.key"); mode != 0o600 || uid != serviceUID {
 		t.Errorf("the key has mode %o and belongs to %d", mode, uid)
 	}
-	if damage, err := h.installer.Damage(); err != nil || len(damage) == 0 {
-		t.Errorf("the detached key is not reported as damage: %v, %v", damage, err)
+	if damage := must.Get(h.installer.Current())(t).Damage; len(damage) == 0 {
+		t.Errorf("the detached key is not reported as damage: %v", damage)
 	}
 	must.OK(t, h.renew(withSealedKey(h.tenantItem())))
 	if target, err := os.Readlink(link); err != nil || !strings.HasPrefix(target, "/"+keylimeRunDir) {

@@ -28,15 +28,16 @@ import (
 func TestServedReportsProbeResults(t *testing.T) {
 	h := newTestHost(t)
 	items := h.allItems()
-	if findings, err := h.installer.Served(t.Context(), items); len(findings) > 0 || err != nil {
-		t.Fatalf("nothing is installed: %v, %v", findings, err)
+	if results, err := h.installer.ProbeServices(t.Context(), items); len(results.Served) > 0 || err != nil {
+		t.Fatalf("nothing is installed: %v, %v", results.Served, err)
 	}
 	must.OK(t, h.renew(items...))
 	before := h.snapshot("var/lib")
 	expectServed := func(want map[string]bool) (all []Finding) {
 		t.Helper()
-		all, err := h.installer.Served(t.Context(), items)
+		results, err := h.installer.ProbeServices(t.Context(), items)
 		must.OK(t, err)
+		all = results.Served
 		got := map[string]bool{}
 		for _, finding := range all {
 			got[finding.Certificate] = finding.Err == nil
@@ -63,8 +64,8 @@ func TestServedReportsProbeResults(t *testing.T) {
 	h.stopAll()
 	expectServed(map[string]bool{"verifier": false, "registrar": false})
 	h.startImpostor(keylime.Verifier)
-	if all, err := h.installer.Served(t.Context(), items); err == nil || !strings.Contains(err.Error(), "which is not keylime_verifier") {
-		t.Errorf("an impostor on the port was mistaken for the service: %v, %v", all, err)
+	if results, err := h.installer.ProbeServices(t.Context(), items); err == nil || !strings.Contains(err.Error(), "which is not keylime_verifier") {
+		t.Errorf("an impostor on the port was mistaken for the service: %v, %v", results.Served, err)
 	}
 }
 

@@ -51,8 +51,8 @@ func TestInstallIntoDirectoryScannedByHAProxy(t *testing.T) {
 		item.Files = Files{Combined: "www.pem"}
 		must.OK(t, s.renew(item))
 		s.checkHAProxyConfig(name)
-		if damage, err := s.installer.Damage(); err != nil || len(damage) > 0 {
-			t.Errorf("%s: %v, %v", name, damage, err)
+		if damage := must.Get(s.installer.Current())(t).Damage; len(damage) > 0 {
+			t.Errorf("%s: %v", name, damage)
 		}
 		dir, err := safefs.Open("/", dir)
 		must.OK(t, err)

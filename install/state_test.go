@@ -61,17 +61,3 @@ func TestProbeServicesClearsUnverifiedStatus(t *testing.T) {
 		}
 	}
 }
-
-// TestInspectionWorksWithoutLiveDirectory checks that Inspect and TrustChanged work regardless of what
-// is at the certificate set's path.
-func TestInspectionWorksWithoutLiveDirectory(t *testing.T) {
-	h := newTestHost(t)
-	must.OK(t, h.renew(h.webItem()))
-	must.OK(t, os.RemoveAll(h.path("etc/web/omen")))
-	h.write("etc/web/omen", "no folder", 0o644)
-	items := withoutKeyPairs([]Item{h.webItem()})
-	if all, err := h.installer.Inspect(items); err != nil || len(all) != 1 || all[0].Missing != nil {
-		t.Errorf("%+v, %v", all, err)
-	}
-	h.checkTrustChanged(false, items)
-}

@@ -52,21 +52,21 @@ func TestSurveyReportsEveryProblem(t *testing.T) {
 	}
 }
 
-// TestInspect checks that each certificate's problems are reported separately.
-func TestInspect(t *testing.T) {
+// TestStateInspectsEachCertificate checks that each certificate's problems are reported separately.
+func TestStateInspectsEachCertificate(t *testing.T) {
 	h := newTestHost(t)
 	tenant, client := h.item("tenant", keylime.Tenant), h.item("registrar", keylime.Registrar)
-	if _, err := h.installer.Inspect([]Item{tenant}); !errors.Is(err, ErrNotInstalled) {
+	if _, err := h.installer.State([]Item{tenant}); !errors.Is(err, ErrNotInstalled) {
 		t.Errorf("nothing is installed: %v", err)
 	}
 	must.OK(t, h.renew(tenant))
 	inspect := func() Inspected {
 		t.Helper()
-		inspected, err := h.installer.Inspect([]Item{tenant, client})
-		if err != nil || len(inspected) != 2 || !errors.Is(inspected[1].Missing, ErrNotInstalled) {
-			t.Fatalf("%+v, %v", inspected, err)
+		state, err := h.installer.State([]Item{tenant, client})
+		if err != nil || len(state.Inspected) != 2 || !errors.Is(state.Inspected[1].Missing, ErrNotInstalled) {
+			t.Fatalf("%+v, %v", state, err)
 		}
-		return inspected[0]
+		return state.Inspected[0]
 	}
 	if got := inspect(); got.Missing != nil || got.Usage != nil || got.Pair != nil || got.Chain != nil || got.CommonName != "tenant.keylime.test" {
 		t.Errorf("%+v", got)
@@ -82,8 +82,8 @@ func TestInspect(t *testing.T) {
 		t.Errorf("without a root: %+v", got)
 	}
 	must.OK(t, os.WriteFile(h.path("var/lib/omen-agent/keylime/current/tenant.crt"), []byte("x"), 0o644))
-	if inspected, err := h.installer.Inspect([]Item{tenant}); err != nil || inspected[0].Missing == nil {
-		t.Errorf("no certificate: %+v, %v", inspected, err)
+	if state, err := h.installer.State([]Item{tenant}); err != nil || state.Inspected[0].Missing == nil {
+		t.Errorf("no certificate: %+v, %v", state, err)
 	}
 }
 

@@ -69,9 +69,9 @@ func TestBlockedUnitKeepsOldCertificate(t *testing.T) {
 // because its service has not loaded it.
 func (f *fixture) wantStale(want ...string) {
 	f.t.Helper()
-	names, err := f.installer.StaleCertificates(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
-	if err != nil || !slices.Equal(names, want) {
-		f.t.Errorf("stale certificates: %v, %v; want %v", names, err, want)
+	results, err := f.installer.ProbeServices(f.t.Context(), []install.Item{f.newWebItem(install.ActRestart)})
+	if err != nil || !slices.Equal(results.Stale, want) {
+		f.t.Errorf("stale certificates: %v, %v; want %v", results.Stale, err, want)
 	}
 }
 
@@ -189,7 +189,7 @@ func TestServiceVerificationWithoutProbe(t *testing.T) {
 		if startUnit {
 			f.systemctl("start", webUnit)
 		}
-		_, err := f.installer.Served(t.Context(), []install.Item{item})
+		_, err := f.installer.ProbeServices(t.Context(), []install.Item{item})
 		must.OK(f.t, err)
 		set, err := f.installer.Current()
 		must.OK(f.t, err)

@@ -91,12 +91,12 @@ func (f *fixture) deliverUnverified(action string, substrings ...string) {
 func (f *fixture) wantVerifiedByProbe(action string) {
 	f.t.Helper()
 	f.waitUntilWebServed()
-	findings, err := f.installer.Served(f.t.Context(), []install.Item{f.newWebItem(action)})
+	results, err := f.installer.ProbeServices(f.t.Context(), []install.Item{f.newWebItem(action)})
 	must.OK(f.t, err)
 	set, err := f.installer.Current()
 	must.OK(f.t, err)
-	if len(findings) != 1 || findings[0].Err != nil || len(set.Doubts) > 0 {
-		f.t.Errorf("findings %+v, unverified %v", findings, set.Doubts)
+	if len(results.Served) != 1 || results.Served[0].Err != nil || len(set.Doubts) > 0 {
+		f.t.Errorf("findings %+v, unverified %v", results.Served, set.Doubts)
 	}
 }
 

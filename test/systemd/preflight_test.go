@@ -125,9 +125,9 @@ func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	must.OK(f.t, err)
 	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
 	for _, want := range [][]string{{"agent"}, nil} {
-		stale, err := f.installer.StaleCertificates(t.Context(), []install.Item{f.newAgentItemWithVersion()})
-		if err != nil || !slices.Equal(stale, want) {
-			t.Fatalf("stale certificates: %v, %v; want %v", stale, err, want)
+		results, err := f.installer.ProbeServices(t.Context(), []install.Item{f.newAgentItemWithVersion()})
+		if err != nil || !slices.Equal(results.Stale, want) {
+			t.Fatalf("stale certificates: %v, %v; want %v", results.Stale, err, want)
 		}
 		f.systemctl("restart", agentUnit)
 		f.waitForListener(agentUnit)
@@ -142,13 +142,13 @@ func TestForeignListenerOnServicePort(t *testing.T) {
 	f.mustRenew(f.newAgentItemWithVersion())
 	probeError := func() (*probe.WrongLeafError, error) {
 		t.Helper()
-		found, err := f.installer.Served(t.Context(), []install.Item{f.newAgentItemWithVersion()})
-		if err != nil || len(found) != 1 || found[0].Err == nil {
-			t.Fatalf("%+v, %v", found, err)
+		results, err := f.installer.ProbeServices(t.Context(), []install.Item{f.newAgentItemWithVersion()})
+		if err != nil || len(results.Served) != 1 || results.Served[0].Err == nil {
+			t.Fatalf("%+v, %v", results.Served, err)
 		}
 		var wrongLeaf *probe.WrongLeafError
-		errors.As(found[0].Err, &wrongLeaf)
-		return wrongLeaf, found[0].Err
+		errors.As(results.Served[0].Err, &wrongLeaf)
+		return wrongLeaf, results.Served[0].Err
 	}
 	change, err := f.installer.Install(t.Context(), []install.Item{f.newAgentItemWithVersion()})
 	must.OK(f.t, err)
