@@ -66,9 +66,7 @@ func TestOnlyUnregisteredAgentGetsUUIDFromEK(t *testing.T) {
 			if tc.listens {
 				h.startPlainAgent(recentAgentVersionJSON)
 			}
-			change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
-			must.OK(t, err)
-			must.OK(t, change.Close())
+			h.installAndCrash(h.agentItem("0.2.9"))
 			if got := h.derivesUUID(); got != tc.want {
 				t.Errorf("the UUID is derived from the EK: %v, want %v", got, tc.want)
 			}
@@ -157,7 +155,7 @@ func TestHintNamesDefaultRegistrarAddress(t *testing.T) {
 	h.startPlainAgent(recentAgentVersionJSON)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	_, err := h.installer.Install(ctx, []Item{h.agentItem("0.2.9")})
+	err := deliverWith(ctx, h.order(h.agentItem("0.2.9")), Switched, func() { t.Error("the files were switched") }).Err
 	if hint := errhint.Of(err); !strings.HasPrefix(hint, "registrar_ip in the Keylime agent's configuration is "+unusedLoopbackIP+", which is this host") {
 		t.Errorf("got %v, with the hint %q", err, hint)
 	}
@@ -173,9 +171,7 @@ func TestWarningWhenEnablingMTLS(t *testing.T) {
 		var log strings.Builder
 		h.installer.Log = slog.New(slog.NewTextHandler(&log, nil))
 		h.startPlainAgent(recentAgentVersionJSON)
-		change, err := h.installer.Install(t.Context(), []Item{h.agentItem("")})
-		must.OK(t, err)
-		must.OK(t, change.Close())
+		h.installAndCrash(h.agentItem(""))
 		if strings.Contains(log.String(), command) == attested {
 			t.Errorf("attested = %v, but the log is:\n%s", attested, &log)
 		}

@@ -42,12 +42,9 @@ func TestRollbackNeverInstallsDamagedGeneration(t *testing.T) {
 		must.OK(t, h.renew(h.webItem()))
 		must.OK(t, os.RemoveAll(h.path(webStoreDir+lost)))
 		item := h.webItem()
-		change, err := h.installer.Install(t.Context(), []Item{item})
-		must.OK(t, err)
-		if err := change.RollBack(t.Context()); !errors.Is(err, ErrRollbackImpossible) {
-			t.Errorf("%s: got %v, want ErrNothingBetter", lost, err)
+		if err := h.failProbe(func() {}, item).Err; !errors.Is(err, ErrRollbackImpossible) {
+			t.Errorf("%s: got %v, want ErrRollbackImpossible", lost, err)
 		}
-		must.OK(t, change.Close())
 		if h.read("etc/web/omen/web.key") != string(item.Key) {
 			t.Errorf("%s: the new key is gone", lost)
 		}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
@@ -274,4 +275,26 @@ func TestDeliveryListsOnlyRestartedServices(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, d.Services, d.Err)
 		}
 	}
+}
+
+func TestServiceFollowsOrderBackAndRollback(t *testing.T) {
+	t.Parallel()
+	h := newTestHost(t)
+	wantServed := func(item Item) {
+		t.Helper()
+		if got, want := h.servedSerial(keylime.Registrar), leafSerial(t, item); got != want {
+			t.Errorf("the service presents %s, want %s", got, want)
+		}
+	}
+	newItem := func() Item { return h.item("registrar", keylime.Registrar) }
+	first, second, third := newItem(), newItem(), newItem()
+	must.OK(t, h.renew(first))
+	must.OK(t, h.renew(second))
+	wantServed(second)
+
+	must.OK(t, h.deliver(Order{Installer: h.installer, Items: withoutPEM([]Item{second}), Back: true}).Err)
+	wantServed(first)
+
+	h.installAndRollBack(func() { wantServed(third) }, third)
+	wantServed(first)
 }

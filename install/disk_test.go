@@ -133,7 +133,7 @@ func TestPermissionErrorSuggestsRunningAsRoot(t *testing.T) {
 		}
 	}
 	setEUID(serviceUID)
-	_, installErr := h.installer.Install(t.Context(), []Item{h.tenantItem()})
+	installErr := h.renew(h.tenantItem())
 	findings := h.installer.Verify(t.Context(), []Item{h.tenantItem()})
 	_, uninstallErr := h.installer.Uninstall(t.Context(), []Item{h.tenantItem()})
 	setEUID(0)

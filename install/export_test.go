@@ -61,13 +61,11 @@ func TestExportRejectsUnusableGeneration(t *testing.T) {
 	h := newTestHost(t)
 	first := h.webItem()
 	must.OK(t, h.renew(first))
-	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
-	must.OK(t, err)
-	if _, err := h.installer.Export("web"); !errors.Is(err, ErrUnverified) {
-		t.Errorf("unverified: %v", err)
-	}
-	must.OK(t, change.RollBack(t.Context()))
-	must.OK(t, change.Close())
+	h.installAndRollBack(func() {
+		if _, err := h.installer.Export("web"); !errors.Is(err, ErrUnverified) {
+			t.Errorf("unverified: %v", err)
+		}
+	}, h.webItem())
 	h.checkExport(first)
 
 	bundle := h.path(webCurrentDir + "/ca.crt")

@@ -53,9 +53,7 @@ func TestFormerTenantIsRemovedUntilRollback(t *testing.T) {
 	must.OK(t, deliveries[0].Err)
 	check(true, serviceUID)
 
-	change := must.Get(h.installer.Install(t.Context(), []Item{h.item("registrar", keylime.Registrar)}))(t)
-	must.OK(t, change.RollBack(t.Context()))
-	must.OK(t, change.Close())
+	h.installAndRollBack(func() {}, h.item("registrar", keylime.Registrar))
 	check(true, serviceUID)
 }
 
@@ -158,9 +156,7 @@ func TestPushAgentRemovesFilesOfPullAgentUntilRollback(t *testing.T) {
 	must.OK(t, h.renew(pull))
 	push := h.pushAgentItem(h.ca.RootPEM)
 
-	change := must.Get(h.installer.Install(t.Context(), []Item{push}))(t)
-	must.OK(t, change.RollBack(t.Context()))
-	must.OK(t, change.Close())
+	h.installAndRollBack(func() {}, push)
 	h.checkHasKeyPair("agent", true)
 
 	for range 2 {

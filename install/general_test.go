@@ -175,11 +175,7 @@ func TestOutputFormatsFollowConfiguration(t *testing.T) {
 	if got, _ := h.readStored("two.pem"); got != string(other.Key)+string(other.Chain) {
 		t.Errorf("two.pem is %q", got)
 	}
-	change, err := h.installer.InstallPrevious(t.Context(), []Item{item})
-	must.OK(t, err)
-	must.OK(t, change.Reload(t.Context()))
-	must.OK(t, change.Probe(t.Context()))
-	must.OK(t, change.Close())
+	must.OK(t, h.deliver(Order{Installer: h.installer, Items: withoutPEM([]Item{item}), Back: true}).Err)
 	if got, _ := h.readStored("one.pem"); got != string(item.Key)+string(item.Chain) {
 		t.Errorf("one.pem is %q", got)
 	}

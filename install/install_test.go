@@ -4,6 +4,7 @@ package install
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -223,13 +224,14 @@ func TestErrorsIncludeHint(t *testing.T) {
 
 func TestConcurrentInstallReturnsErrBusy(t *testing.T) {
 	h := newTestHost(t)
-	first, err := h.installer.Install(t.Context(), []Item{h.tenantItem()})
-	must.OK(t, err)
-	second := &Installer{Root: h.root}
-	if _, err := second.Install(t.Context(), []Item{h.tenantItem()}); !errors.Is(err, ErrBusy) || errhint.Of(err) == "" {
-		t.Errorf("got %v", err)
+	var secondErr error
+	first := deliverWith(t.Context(), h.order(h.tenantItem()), Switched, func() {
+		secondErr = h.deliver(Order{Installer: &Installer{Root: h.root}, Items: []Item{h.tenantItem()}}).Err
+	})
+	if !errors.Is(secondErr, ErrBusy) || errhint.Of(secondErr) == "" {
+		t.Errorf("got %v", secondErr)
 	}
-	must.OK(t, first.Close())
+	must.OK(t, first.Err)
 	must.OK(t, h.renew(h.tenantItem()))
 }
 
@@ -304,13 +306,11 @@ func TestCanceledReloadIsRolledBack(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.allItems()...))
 	before := h.installedSerial("verifier")
-	change, err := h.installer.Install(t.Context(), h.allItems())
-	must.OK(t, err)
-	if err := change.Reload(canceledContext()); err == nil {
-		t.Fatal("Reload succeeded with a canceled context")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	if d := deliverWith(ctx, h.order(h.allItems()...), Switched, cancel); d.Err == nil || d.Stage != Restarting || !d.RolledBack {
+		t.Fatalf("got %+v, want a failed reload and a rollback", d)
 	}
-	must.OK(t, change.RollBack(canceledContext()))
-	must.OK(t, change.Close())
 	if h.installedSerial("verifier") != before || h.servedSerial(keylime.Registrar) != h.installedSerial("registrar") {
 		t.Error("not as before")
 	}

@@ -26,11 +26,18 @@ import (
 // it restarts any service.
 func (h *testHost) installAndCrash(items ...Item) {
 	h.t.Helper()
-	change, err := h.installer.Install(h.t.Context(), items)
-	must.OK(h.t, err)
-	must.OK(h.t, change.change.liveDir.Close())
-	change.host.close()
-	must.OK(h.t, change.lock.Close())
+	installAndCrash(h.t, h.installer, items...)
+}
+
+func installAndCrash(t *testing.T, installer *Installer, items ...Item) {
+	t.Helper()
+	must.OK(t, installer.runLocked(func(hs *hostState) error {
+		c, err := beginChange(t.Context(), hs, Order{Installer: installer, Items: items}, nil)
+		if err != nil {
+			return err
+		}
+		return c.liveDir.Close()
+	}))
 }
 
 const journalPath = "var/lib/omen-agent/keylime/journal"

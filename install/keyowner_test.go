@@ -112,9 +112,7 @@ func TestKeyOwnerDefaultsToServiceUser(t *testing.T) {
 				must.OK(t, os.Chown(h.path(webKeyPath), tc.originalUID, 0))
 			}
 			item.Service = h.startProcessAs(tc.processUID)
-			change, err := h.installer.Install(t.Context(), []Item{item})
-			must.OK(t, err)
-			must.OK(t, change.Close())
+			h.installAndCrash(item)
 			if got := h.permissions(webKeyPath); got != tc.want {
 				t.Errorf("while it runs: %s", got)
 			}

@@ -4,6 +4,7 @@ package install
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -150,6 +151,19 @@ func TestStaysStopped(t *testing.T) {
 	}
 }
 
+// A logTrigger calls act for each log line that contains text.
+type logTrigger struct {
+	text string
+	act  func()
+}
+
+func (l logTrigger) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), l.text) {
+		l.act()
+	}
+	return len(line), nil
+}
+
 // TestRestartDownServicesAfterRollback checks that services that do not come back after a
 // rollback are listed as down, and that RestartDownServices starts them later.
 func TestRestartDownServicesAfterRollback(t *testing.T) {
@@ -158,16 +172,13 @@ func TestRestartDownServicesAfterRollback(t *testing.T) {
 	must.OK(t, h.renew(h.allItems()...))
 	items := h.allItems()
 	h.addVerifierArgsOnce(items, "-cert", "/nonexistent")
-	change, err := h.installer.Install(t.Context(), items)
-	must.OK(t, err)
-	if err := change.Reload(t.Context()); !errors.Is(err, service.ErrNotRunning) {
-		t.Fatalf("got %v", err)
+	// No service can be started once the rollback has begun.
+	h.installer.Log = slog.New(slog.NewTextHandler(logTrigger{"rolled back", func() { must.OK(t, os.Chmod(h.path("opt/standin"), 0o644)) }}, nil))
+	d := h.deliver(h.order(items...))
+	if d.Stage != Restarting || !errors.Is(d.Err, service.ErrNotRunning) || d.RolledBack || !strings.Contains(d.Err.Error(), "did not start again") {
+		t.Fatalf("got %+v", d)
 	}
-	must.OK(t, os.Chmod(h.path("opt/standin"), 0o644)) // no service can be started from now on
-	if err := change.RollBack(t.Context()); err == nil || !strings.Contains(err.Error(), "did not start again") {
-		t.Fatalf("got %v", err)
-	}
-	must.OK(t, change.Close())
+	h.installer.Log = nil
 	current, err := h.installer.Current()
 	if err != nil || current.Generation != 1 || !cmp.Equal(current.Down, []string{keylime.Registrar, keylime.Verifier}) {
 		t.Fatalf("%+v, %v", current, err)

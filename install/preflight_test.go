@@ -92,15 +92,13 @@ func TestPreflightDetectsFileModifiedAfterSwitch(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.item("registrar", keylime.Registrar)))
 	before := h.pid("keylime_registrar")
-	change, err := h.installer.Install(t.Context(), []Item{h.item("registrar", keylime.Registrar)})
-	must.OK(t, err)
 	other, _ := h.ca.Issue(t, testca.LeafOptions{Name: "other.keylime.test", Usages: testca.ServerUsage()})
-	must.OK(t, os.WriteFile(h.path(keylimeLiveDir+"/registrar.crt"), other, 0o644))
-	if err := change.Reload(t.Context()); err == nil {
-		t.Error("no error")
+	d := deliverWith(t.Context(), h.order(h.item("registrar", keylime.Registrar)), Switched, func() {
+		must.OK(t, os.WriteFile(h.path(keylimeLiveDir+"/registrar.crt"), other, 0o644))
+	})
+	if d.Err == nil || d.Stage != Restarting || !d.RolledBack {
+		t.Errorf("got %+v, want a failed reload and a rollback", d)
 	}
-	must.OK(t, change.RollBack(t.Context()))
-	must.OK(t, change.Close())
 	if h.pid("keylime_registrar") != before {
 		t.Error("the registrar was restarted")
 	}
@@ -148,10 +146,12 @@ func TestAgentWaitsForItsRegistrar(t *testing.T) {
 func TestStoppedAgentGetsFilesWithoutRegistrar(t *testing.T) {
 	h := newTestHost(t)
 	h.write("etc/keylime/agent.conf", "[agent]\nregistrar_ip = \"127.0.0.1\"\nregistrar_port = 1\n", 0o440)
-	change, err := h.installer.Install(t.Context(), []Item{h.agentItem("0.2.9")})
-	must.OK(t, err)
-	must.OK(t, change.RollBack(t.Context()))
-	must.OK(t, change.Close())
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	// The delivery is canceled after the switch, because it would then wait for the registrar.
+	if d := deliverWith(ctx, h.order(h.agentItem("0.2.9")), Switched, cancel); d.Stage != Restarting || !d.RolledBack {
+		t.Errorf("got %+v, want installed files and a rollback", d)
+	}
 }
 
 // renewRegistrarOnly renews the registrar's certificate and carries over the verifier's
@@ -187,9 +187,7 @@ func TestStaleServiceRestartsOnNextRenewal(t *testing.T) {
 	}
 
 	// Simulate a crash between the switch and the restart, after which the journal is lost.
-	change, err := h.installer.Install(t.Context(), all())
-	must.OK(t, err)
-	must.OK(t, change.Close())
+	h.installAndCrash(all()...)
 	must.OK(t, os.Remove(filepath.Join(h.path("var/lib/omen-agent/keylime"), record.JournalName)))
 	results, err := h.installer.ProbeServices(t.Context(), all())
 	if err != nil || !slices.Equal(results.Stale, []string{"registrar", "verifier", "verifier-client"}) {

@@ -17,7 +17,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// previousGeneration returns the generation that [Installer.InstallPrevious] switches to. It
+// previousGeneration returns the generation that an [Order] with Back switches to. It
 // returns ErrNoUsablePrevious if that generation is missing or cannot be served.
 func previousGeneration(ctx context.Context, hs *hostState) (snap snapshot, err error) {
 	number := hs.lastVerified.number

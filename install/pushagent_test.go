@@ -30,13 +30,9 @@ func (h *testHost) pushAgentItem(root []byte) Item {
 // renewAndListRestarts installs items and returns the profiles of the services that were restarted.
 func (h *testHost) renewAndListRestarts(items ...Item) []string {
 	h.t.Helper()
-	change, err := h.installer.Install(h.t.Context(), items)
-	must.OK(h.t, err)
-	must.OK(h.t, change.Reload(h.t.Context()))
-	must.OK(h.t, change.Probe(h.t.Context()))
-	names := change.Services()
-	must.OK(h.t, change.Close())
-	return names
+	d := h.deliver(h.order(items...))
+	must.OK(h.t, d.Err)
+	return d.Services
 }
 
 // A push agent gets a single root certificate, and no certificate or key of its own. It must be

@@ -119,12 +119,9 @@ func TestUnreadableVerifiedGenerationDoesNotBlockRenewal(t *testing.T) {
 	h.installAndCrash(h.webItem())
 	h.makeGenerationUnreadable()
 	h.runBootRecovery()
-	change, err := h.installer.Install(t.Context(), []Item{h.webItem()})
-	must.OK(t, err)
-	if err := change.RollBack(t.Context()); !errors.Is(err, ErrRollbackImpossible) {
+	if err := h.failProbe(func() {}, h.webItem()).Err; !errors.Is(err, ErrRollbackImpossible) {
 		t.Errorf("rolled back: %v", err)
 	}
-	must.OK(t, change.Close())
 	must.OK(t, h.renew(h.webItem()))
 }
 

@@ -204,7 +204,7 @@ func TestPruneRemovesUnsealedKeys(t *testing.T) {
 	}
 }
 
-func TestInstallPreviousUnsealsKeys(t *testing.T) {
+func TestOrderBackUnsealsKeys(t *testing.T) {
 	for name, reboot := range map[string]bool{"same boot": false, "after a reboot": true} {
 		t.Run(name, func(t *testing.T) {
 			h := newTestHost(t)

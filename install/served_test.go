@@ -52,9 +52,7 @@ func TestServedReportsProbeResults(t *testing.T) {
 		t.Errorf("changed:\n%s", diff)
 	}
 
-	change, err := h.installer.Install(t.Context(), h.allItems())
-	must.OK(t, err)
-	must.OK(t, change.Close()) // close without reloading the services
+	h.installAndCrash(h.allItems()...)
 	for _, finding := range expectServed(map[string]bool{"verifier": false, "registrar": false}) {
 		var wrongLeaf *probe.WrongLeafError
 		if !errors.As(finding.Err, &wrongLeaf) || finding.Detail != wrongLeaf.Installed {

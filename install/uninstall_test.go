@@ -252,18 +252,20 @@ func TestConcurrentAgentDuringRollbackAndUninstall(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.tenantItem()))
 	must.OK(t, h.renew(h.tenantItem()))
-	first, err := h.installer.InstallPrevious(t.Context(), []Item{h.tenantItem()})
-	must.OK(t, err)
+	back := Order{Installer: h.installer, Items: withoutPEM([]Item{h.tenantItem()}), Back: true}
 	other := &Installer{Root: h.root}
-	_, returnErr := other.InstallPrevious(t.Context(), []Item{h.tenantItem()})
-	_, uninstallErr := other.Uninstall(t.Context(), []Item{h.tenantItem()})
-	_, damagedErr := other.DamagedCertificates(t.Context(), carryOverAllExcept([]Item{h.tenantItem()}, "verifier"))
+	var returnErr, uninstallErr, damagedErr error
+	first := deliverWith(t.Context(), back, Switched, func() {
+		returnErr = h.deliver(Order{Installer: other, Items: back.Items, Back: true}).Err
+		_, uninstallErr = other.Uninstall(t.Context(), []Item{h.tenantItem()})
+		_, damagedErr = other.DamagedCertificates(t.Context(), carryOverAllExcept([]Item{h.tenantItem()}, "verifier"))
+	})
 	for _, err := range []error{returnErr, uninstallErr, damagedErr} {
 		if !errors.Is(err, ErrBusy) {
 			t.Errorf("got %v", err)
 		}
 	}
-	must.OK(t, first.Close())
+	must.OK(t, first.Err)
 }
 
 // If the directory of an installed certificate set could change, Uninstall would restore the

@@ -88,11 +88,13 @@ func TestVerifierIsNotRestartedDuringInstallation(t *testing.T) {
 	if restarted, err := h.installer.RestartVerifier(t.Context(), items); restarted || err != nil {
 		t.Errorf("right after a renewal: got %t, %v", restarted, err)
 	}
-	change := must.Get(h.installer.Install(t.Context(), h.allItems()))(t)
-	if _, err := h.installer.RestartVerifier(t.Context(), items); !errors.Is(err, ErrBusy) {
+	var err error
+	d := deliverWith(t.Context(), h.order(h.allItems()...), Switched, func() { _, err = h.installer.RestartVerifier(t.Context(), items) })
+	must.OK(t, d.Err)
+	if !errors.Is(err, ErrBusy) {
 		t.Errorf("during an installation: got %v", err)
 	}
-	must.OK(t, change.Close())
+	h.installAndCrash(h.allItems()...)
 	if _, err := h.installer.RestartVerifier(t.Context(), items); !errors.Is(err, ErrUnverified) {
 		t.Errorf("after an interrupted installation: got %v", err)
 	}

@@ -68,13 +68,9 @@ func TestInstallWithFileWatchingService(t *testing.T) {
 		t.Fatalf("%v, doubts %v", d.Err, d.Doubts)
 	}
 
-	change, err := h.installer.Install(t.Context(), []Item{next})
-	must.OK(t, err)
-	defer change.Close()
-	must.OK(t, change.Reload(t.Context()))
-	backup, err := os.Stat(h.path("etc/web/omen/.omen-next/old.web.key"))
-	must.OK(t, err)
-	must.OK(t, change.RollBack(t.Context())) // waits until the watcher presents the previous certificate
+	// The rollback waits until the watcher presents the previous certificate.
+	var backup os.FileInfo
+	h.installAndRollBack(func() { backup = must.Get(os.Stat(h.path("etc/web/omen/.omen-next/old.web.key")))(t) }, next)
 	restored, err := os.Stat(h.path("etc/web/omen/web.key"))
 	must.OK(t, err)
 	if !os.SameFile(backup, restored) || h.read("etc/web/omen/web.key") != string(served.Key) {

@@ -3,37 +3,45 @@
 package verify_test
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log"
+	"os"
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/tpmsim"
 )
 
-// This example shows the server's side of a first login. The host is an in-memory TPM from package
-// attacker that behaves honestly.
+// This example shows the server's side of a first login. The host has a software TPM, and runs in
+// the same process.
 func Example() {
 	const audience = "https://bao.example.test:8200||auth/tpm"
-	vendorPEM, host := newExampleHost()
+	ctx := context.Background()
+	vendorPEM, prover, stop := startExampleHost(ctx)
+	defer stop()
 
-	// The operator configures the TPM vendors to trust.
+	// The operator configures the TPM vendors to trust. Package vendors has the roots of real TPMs.
 	roots, err := verify.ParseRoots(map[attest.EKClass][]byte{attest.ClassVirtual: vendorPEM}, nil)
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 
 	// The host presents its EK certificate and its AK, and the server validates both.
-	ek, err := verify.CheckEK(host.EKCertificate, host.Intermediates, roots, time.Now())
+	identity, err := prover.Request(ctx, "web")
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
-	ak, err := attest.ParseAK(host.AK.Public)
+	ek, err := verify.CheckEK(identity.EKCertificate, identity.Intermediates, roots, time.Now())
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
+	}
+	ak, err := attest.ParseAK(identity.AKPublic)
+	if err != nil {
+		panic(err)
 	}
 	fmt.Println("EK class:", ek.Class)
 
@@ -45,31 +53,30 @@ func Example() {
 		Selection: attest.Selection{Bank: "sha256", PCRs: []int{0, 2, 4, 7}},
 	}
 	if _, err := rand.Read(state.Secret); err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 	credential, err := verify.Credential(rand.Reader, ek, ak, state.Secret)
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 
 	// The host recovers the secret and binds a quote to it. A real server seals its state into the
 	// Challenge field, and ensures that each challenge expires and is used only once.
-	request, err := host.Answer(&attest.Challenge{
+	request, err := prover.Login(ctx, host.Claim{Role: "web", Audience: audience}, &attest.Challenge{
 		Challenge:    []byte("sealed state"),
 		Kind:         state.Kind,
 		PCRSelection: state.Selection,
 		Credential:   credential,
-	}, attacker.Login{Role: "web", Audience: audience})
+	})
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
 
 	// The server verifies the proof. Whether ek.TPMID may log in is the caller's decision.
-	quote, err := verify.Login(request, state, []string{audience})
-	if err != nil {
-		log.Fatal(err)
+	if _, err := verify.Login(request, state, []string{audience}); err != nil {
+		panic(err)
 	}
-	fmt.Println("reset count:", quote.ResetCount)
+	fmt.Println("verified a login for role", request.Role)
 
 	// A server with a different audience rejects the same proof.
 	_, err = verify.Login(request, state, []string{"https://other.example.test:8200||auth/tpm"})
@@ -80,19 +87,36 @@ func Example() {
 
 	// Output:
 	// EK class: virtual
-	// reset count: 3
+	// verified a login for role web
 	// omen: refused: audience
 }
 
-// newExampleHost returns the root certificate of a new TPM vendor and a TPM that it has certified.
-func newExampleHost() (vendorPEM []byte, host *attacker.TPM) {
-	vendor, err := attacker.NewVendor(attacker.P256)
+// startExampleHost returns the certificates of a new TPM vendor, and a prover for a software TPM that
+// the vendor has certified.
+func startExampleHost(ctx context.Context) (vendorPEM []byte, prover *host.Prover, stop func()) {
+	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
-	host, err = attacker.NewTPM(vendor, attacker.P256)
+	vendor, err := tpmsim.NewCA(dir)
 	if err != nil {
-		log.Fatal(err)
+		panic(err)
 	}
-	return []byte(vendor.PEM()), host
+	state, err := vendor.Manufacture("example")
+	if err != nil {
+		panic(err)
+	}
+	sim, err := state.Start(tpmsim.Options{})
+	if err != nil {
+		panic(err)
+	}
+	prover, err = host.Open(ctx, host.Config{Device: sim.Device(), EventLog: host.NoEventLog})
+	if err != nil {
+		panic(err)
+	}
+	return vendor.PEM(), prover, func() {
+		_ = prover.Close()
+		_ = sim.Stop()
+		_ = os.RemoveAll(dir)
+	}
 }

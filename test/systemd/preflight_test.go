@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -121,9 +122,7 @@ func (f *fixture) newAgentItemWithVersion() install.Item {
 func TestUnitIsStaleUntilRestarted(t *testing.T) {
 	f := newFixture(t)
 	f.mustRenew(f.newAgentItemWithVersion())
-	change, err := f.installer.Install(t.Context(), []install.Item{f.newAgentItemWithVersion()})
-	must.OK(f.t, err)
-	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
+	installtest.Interrupt(t, f.installer, f.newAgentItemWithVersion())
 	for _, want := range [][]string{{"agent"}, nil} {
 		results, err := f.installer.ProbeServices(t.Context(), []install.Item{f.newAgentItemWithVersion()})
 		if err != nil || !slices.Equal(results.Stale, want) {
@@ -150,9 +149,7 @@ func TestForeignListenerOnServicePort(t *testing.T) {
 		errors.As(results.Served[0].Err, &wrongLeaf)
 		return wrongLeaf, results.Served[0].Err
 	}
-	change, err := f.installer.Install(t.Context(), []install.Item{f.newAgentItemWithVersion()})
-	must.OK(f.t, err)
-	must.OK(f.t, change.Close()) // simulates omen-agent exiting before the restart
+	installtest.Interrupt(t, f.installer, f.newAgentItemWithVersion())
 	if wrongLeaf, err := probeError(); wrongLeaf == nil {
 		t.Errorf("got %v, want a WrongLeafError for the running service", err)
 	}

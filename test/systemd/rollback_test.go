@@ -185,8 +185,7 @@ func TestRollbackWorksAfterCancellation(t *testing.T) {
 	f.createFlagFile()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	change, err := f.installer.Install(ctx, []install.Item{f.newAgentItem()})
-	must.OK(f.t, err)
+	orders := []install.Order{{Installer: f.installer, Items: []install.Item{f.newAgentItem()}}}
 	go func() {
 		defer cancel()
 		// The helper "hang-once" removes the flag file when the unit's start begins to hang.
@@ -197,13 +196,13 @@ func TestRollbackWorksAfterCancellation(t *testing.T) {
 			return nil
 		})
 	}()
-	if err := change.Reload(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v", err)
+	d := must.Get(install.Deliver(ctx, orders, func(install.Stage) {}))(t)[0]
+	if d.Stage != install.Restarting || !errors.Is(d.Err, context.Canceled) {
+		t.Errorf("got %v in stage %s", d.Err, d.Stage)
 	}
-	if err := change.RollBack(ctx); err != nil {
-		t.Errorf("the rollback failed: %v", err)
+	if !d.RolledBack {
+		t.Errorf("the rollback failed: %v", d.Err)
 	}
-	must.OK(f.t, change.Close())
 	f.wantProperties(agentUnit, map[string]string{"ActiveState": "active", "SubState": "running"})
 	if f.servedSerial(agentUnit) != serial {
 		t.Error("the old certificate was not restored")

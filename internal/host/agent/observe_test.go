@@ -32,6 +32,7 @@ import (
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -172,11 +173,7 @@ func newAgentWithProbe(t *testing.T, address string) (*loginFixture, *recordingO
 	s := f.sets()[0]
 	items, err := f.newSignedRenewal(t).installItems(s)
 	must.OK(t, err)
-	change, err := s.installer.Install(t.Context(), items)
-	if err == nil {
-		err = change.Close()
-	}
-	must.OK(t, err)
+	installtest.Interrupt(t, s.installer, items...)
 	observer := new(recordingObserver)
 	logOutput := new(bytes.Buffer)
 	f.Observer = observer

@@ -20,6 +20,7 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )
@@ -66,11 +67,7 @@ func writeFileWithParents(t *testing.T, path, text string) {
 func installTenantCert(t *testing.T, a *Agent) {
 	t.Helper()
 	chain, key, root := issueClientCert(t)
-	change, err := a.installer.Install(t.Context(), []install.Item{{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: root}})
-	must.OK(t, err)
-	must.OK(t, change.Reload(t.Context()))
-	must.OK(t, change.Probe(t.Context()))
-	must.OK(t, change.Close())
+	must.OK(t, installtest.Install(t, a.installer, install.Item{Name: "tenant", Profile: "keylime-tenant", Chain: chain, Key: key, CA: root}))
 }
 
 // issueClientCert creates a root CA, and a client certificate that the root has signed. All results are

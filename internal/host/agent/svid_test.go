@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/workload"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -59,19 +60,6 @@ func newWorkloadAgent(t *testing.T, users ...config.User) (a *Agent, installer *
 	return a, a.sets()[1].installer
 }
 
-// installWebCert installs item, which must be the certificate "web". If verified is false, it leaves
-// the installation unfinished.
-func installWebCert(t *testing.T, installer *install.Installer, item install.Item, verified bool) *install.Change {
-	t.Helper()
-	change := must.Get(installer.Install(t.Context(), []install.Item{item}))(t)
-	if verified {
-		must.OK(t, change.Reload(t.Context()))
-		must.OK(t, change.Probe(t.Context()))
-		must.OK(t, change.Close())
-	}
-	return change
-}
-
 func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	a, installer := newWorkloadAgent(t, "www")
 	settings := a.WorkloadAPI()
@@ -85,7 +73,7 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 	}
 	wantUnavailable("not installed")
 	item := newWebInstallItem(t, webID)
-	installWebCert(t, installer, item, true)
+	must.OK(t, installtest.Install(t, installer, item))
 	got, err := settings.SVID()
 	must.OK(t, err)
 	leaf, _ := pem.Decode(item.Chain)
@@ -95,11 +83,8 @@ func TestWorkloadAPIServesOnlyVerifiedSVID(t *testing.T) {
 		string(got.Key()) != string(key.Bytes) || len(got.Bundle) != 1 || string(got.Bundle[0]) != string(root.Bytes) || time.Until(got.NotAfter) > time.Hour {
 		t.Errorf("%+v", got)
 	}
-	change := installWebCert(t, installer, newWebInstallItem(t, webID), false)
-	wantUnavailable("not verified")
-	must.OK(t, change.RollBack(t.Context()))
-	must.OK(t, change.Close())
-	installWebCert(t, installer, newWebInstallItem(t, "spiffe://funlab.casa/other"), true)
+	installtest.RollBack(t, installer, func() { wantUnavailable("not verified") }, newWebInstallItem(t, webID))
+	must.OK(t, installtest.Install(t, installer, newWebInstallItem(t, "spiffe://funlab.casa/other")))
 	wantUnavailable("not been renewed")
 
 	a.config.WorkloadAPI = config.WorkloadAPI{}

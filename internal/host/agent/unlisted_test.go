@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
@@ -129,7 +130,7 @@ func TestUnlistedServiceIsReloadedButNeverRestarted(t *testing.T) {
 		"unfinished installation": {edit: func(f *unlistedFixture) {
 			item, _ := f.issue(f.ca, "web.test", time.Time{})
 			f.presented.Store(f.installed.Load())
-			must.OK(t, must.Get(f.sets()[0].installer.Install(t.Context(), []install.Item{item}))(t).Close())
+			installtest.Interrupt(t, f.sets()[0].installer, item)
 		}},
 		"listed port": {edit: func(f *unlistedFixture) {
 			f.config.Certificates = append(f.config.Certificates, config.Certificate{

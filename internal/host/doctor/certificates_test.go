@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -47,18 +48,7 @@ func (h *testHost) newInstaller() *testInstaller {
 
 func (i *testInstaller) deploy(t *testing.T, item install.Item) error {
 	t.Helper()
-	done, err := i.Install(t.Context(), []install.Item{item})
-	if err != nil {
-		return err
-	}
-	err = done.Reload(t.Context())
-	if err == nil {
-		err = done.Probe(t.Context())
-	}
-	if err == nil {
-		err = done.Close()
-	}
-	return err
+	return installtest.Install(t, &i.Installer, item)
 }
 
 // tenantCheckTest returns a test that installs the tenant's certificate and expects check to pass.

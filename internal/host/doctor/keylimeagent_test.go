@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/testutil/installtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -74,8 +75,7 @@ var keylimeAgentCheckTests = map[string]func(*testing.T){
 	"keylime-agent-pins": func(t *testing.T) {
 		h := newKeylimeAgentHost(t, keylime.PushAgent)
 		item := install.Item{Name: "agent", Profile: keylime.PushAgent, CA: h.ca.pem, Service: install.Service{Start: []string{"/bin/sleep"}}}
-		change := must.Get(h.newInstaller().Install(t.Context(), []install.Item{item}))(t)
-		must.OK(t, change.Close())
+		installtest.Interrupt(t, &h.newInstaller().Installer, item)
 		h.wantOK("keylime-agent-pins")
 		must.OK(t, os.Chown(h.path("etc/keylime"), 4711, 4712))
 		h.wantResult("keylime-agent-pins", Warning, "another program starts")
