@@ -23,6 +23,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // DamagedCertificate names a certificate that has to be reissued. Err is the reason.
@@ -171,7 +172,7 @@ const sealedKeyMode = 0o400
 // formats. For a push agent, it returns only the root certificate.
 func (m *member) newFiles(root string, bundle []byte) ([]safefs.File, error) {
 	if m.profile.RootOnly && len(m.caCerts) > 0 { // a push agent reads only the first root
-		return []safefs.File{fileset.PublicFile(keylime.RootFile, keypair.EncodeCertificates(m.caCerts[:1]))}, nil
+		return []safefs.File{fileset.PublicFile(keylime.RootFile, x509util.EncodeCertificates(m.caCerts[:1]))}, nil
 	}
 	if m.newKeyPair == nil {
 		return nil, nil
@@ -273,7 +274,7 @@ func (m *member) authorities(old []safefs.File) ([]*x509.Certificate, error) {
 // A CA file must not contain both versions. OpenSSL uses the first certificate with a matching
 // name, and would reject every peer once the cross-signing root has expired.
 func (m *member) isCrossSignedRoot(cert *x509.Certificate) bool {
-	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.caCerts), func(root *x509.Certificate) bool { return isSameCA(root, cert) })
+	return !keypair.IsRoot(cert) && slices.ContainsFunc(rootCertificates(m.caCerts), func(root *x509.Certificate) bool { return x509util.IsSameCA(root, cert) })
 }
 
 // File name suffixes of the CA bundles that [Output] symlinks point to.

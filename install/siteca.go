@@ -3,7 +3,6 @@
 package install
 
 import (
-	"bytes"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -66,13 +65,9 @@ func checkKeepsCAs(existing, bundle []byte) error {
 		return err
 	}
 	for _, ca := range siteCAs {
-		if !slices.ContainsFunc(fleetCAs, func(other *x509.Certificate) bool { return isSameCA(ca, other) }) {
+		if !slices.ContainsFunc(fleetCAs, func(other *x509.Certificate) bool { return x509util.IsSameCA(ca, other) }) {
 			return fmt.Errorf("it has the CA %q, which is outside the fleet's chain", x509util.CommonName(ca))
 		}
 	}
 	return nil
-}
-
-func isSameCA(a, b *x509.Certificate) bool {
-	return bytes.Equal(a.RawSubject, b.RawSubject) && bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }

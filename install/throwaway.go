@@ -57,7 +57,7 @@ func useThrowawayKeyPair(hs *hostState) error {
 		return err
 	}
 	chain[0] = leaf // the intermediates stay, because the service may read them from a file of their own
-	m.newKeyPair, err = keypair.Parse(keypair.EncodeCertificates(chain), key)
+	m.newKeyPair, err = keypair.Parse(x509util.EncodeCertificates(chain), key)
 	return err
 }
 

@@ -74,10 +74,7 @@ func ParseBundle(text []byte) (roots, intermediates []*x509.Certificate, err err
 
 // EncodeCertificates encodes certificates as PEM blocks, each of which ends in a newline.
 func EncodeCertificates(certificates []*x509.Certificate) []byte {
-	if len(certificates) == 0 {
-		return nil
-	}
-	return []byte(x509util.EncodePEM(certificates...))
+	return x509util.EncodeCertificates(certificates)
 }
 
 func contains(list []*x509.Certificate, cert *x509.Certificate) bool {

@@ -16,6 +16,7 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/util/bom"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/tss2"
@@ -83,7 +84,7 @@ func readPassword(root, name string) (string, error) {
 	if f.Mode&0o077 != 0 {
 		return "", errhint.Errorf("omen-agent needs a password file that only root can read. A service that reads the password needs its own copy", "password file %s is accessible to users other than its owner", name)
 	}
-	password := strings.TrimRight(strings.TrimPrefix(string(f.Content), "\ufeff"), "\r\n")
+	password := strings.TrimRight(string(bom.Decode(f.Content)), "\r\n")
 	if password == "" || strings.Contains(password, "\n") {
 		return "", fmt.Errorf("password file %s must contain exactly one line", name)
 	}

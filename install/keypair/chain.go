@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // IssuersOf returns the certificates in pool that directly or indirectly issued cert. The chain
@@ -33,7 +35,7 @@ type ChainVerifier map[string]*x509.CertPool
 // Verify returns an error unless the pair's leaf is valid for usage and chains to a root in ca.
 func (v ChainVerifier) Verify(p *Pair, ca []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	candidates := slices.Concat(p.Chain[1:], ca)
-	key := string(EncodeCertificates(candidates))
+	key := string(x509util.EncodeCertificates(candidates))
 	if v[key] == nil {
 		v[key] = trustedPool(candidates, now)
 	}

@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"slices"
 
+	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/tss2"
 )
 
@@ -36,7 +37,7 @@ func (p *Pair) Leaf() *x509.Certificate { return p.Chain[0] }
 
 // ChainPEM returns the chain in PEM format. The leaf comes first, because Keylime's Rust agent
 // reads only the first block.
-func (p *Pair) ChainPEM() []byte { return EncodeCertificates(p.Chain) }
+func (p *Pair) ChainPEM() []byte { return x509util.EncodeCertificates(p.Chain) }
 
 // Parse parses a PEM chain and a key, and verifies that the key matches the first certificate. It
 // drops any roots that follow the leaf.
@@ -112,15 +113,6 @@ func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	return certificates, nil
 }
 
-// EncodeCertificates encodes certificates as PEM, in the given order.
-func EncodeCertificates(certificates []*x509.Certificate) []byte {
-	var data bytes.Buffer
-	for _, cert := range certificates {
-		data.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
-	}
-	return data.Bytes()
-}
-
 // IsRoot reports whether a certificate's subject equals its issuer. It does not check the
 // signature, because trust in a root comes from the source of the bundle and not from its
 // self-signature.
@@ -132,7 +124,7 @@ func IsRoot(cert *x509.Certificate) bool {
 // It omits duplicates and certificates that are not CAs.
 func Bundle(certificates []*x509.Certificate) []byte {
 	intermediates, roots := splitRoots(certificates)
-	return EncodeCertificates(slices.DeleteFunc(append(intermediates, roots...), func(c *x509.Certificate) bool { return !c.IsCA }))
+	return x509util.EncodeCertificates(slices.DeleteFunc(append(intermediates, roots...), func(c *x509.Certificate) bool { return !c.IsCA }))
 }
 
 // splitRoots separates the roots from the other certificates, and drops duplicates.

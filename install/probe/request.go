@@ -19,11 +19,17 @@ import (
 // maxResponseSize is the default limit for a response body, in bytes.
 const maxResponseSize = 1 << 20
 
-// tooLargeError means that a response exceeds maxResponseSize.
-type tooLargeError struct{}
+// tooLargeError means that a response exceeds its limit in bytes.
+type tooLargeError struct{ limit int64 }
 
-func (tooLargeError) Error() string { return "the response is larger than 1 MiB" }
-func (tooLargeError) Unwrap() error { return &http.MaxBytesError{Limit: maxResponseSize} }
+func (e tooLargeError) Error() string {
+	if e.limit == maxResponseSize {
+		return "the response is larger than 1 MiB"
+	}
+	return fmt.Sprintf("the response is larger than %d bytes", e.limit)
+}
+
+func (e tooLargeError) Unwrap() error { return &http.MaxBytesError{Limit: e.limit} }
 
 // NotFound reports whether err is a [StatusError] with status 404.
 func NotFound(err error) bool {
@@ -104,28 +110,45 @@ func doJSON(ctx context.Context, client *http.Client, method, url string, out an
 	if err != nil {
 		return err
 	}
+	if out != nil {
+		out = &struct {
+			Results any `json:"results"`
+		}{out}
+	}
+	return exchange(client, request, func(status int) bool { return status == http.StatusOK }, maxResponseSize, out)
+}
+
+// exchange sends a request, and decodes a JSON response of at most limit bytes into out, which may be
+// nil. A status that isSuccess rejects results in an error that wraps a [StatusError].
+func exchange(client *http.Client, request *http.Request, isSuccess func(status int) bool, limit int64, out any) error {
 	response, err := requestlog.Send(request, client.Do)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return withServerMessage(&StatusError{Method: method, URL: url, Status: response.StatusCode}, response.Body)
+	url := *request.URL
+	url.RawQuery = "" // omit the query from errors, since it may contain an entire quote
+	if !isSuccess(response.StatusCode) {
+		return withServerMessage(&StatusError{Method: request.Method, URL: url.String(), Status: response.StatusCode}, response.Body)
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
-	if err == nil && len(body) > maxResponseSize {
-		err = tooLargeError{}
+	if err := decodeBody(response.Body, limit, out); err != nil {
+		return fmt.Errorf("%s %s: %w", request.Method, url.String(), err)
 	}
-	if err == nil && out != nil {
-		envelope := struct {
-			Results any `json:"results"`
-		}{out}
-		if err = json.Unmarshal(body, &envelope); err != nil {
-			err = fmt.Errorf("the response is not from Keylime: %w", err)
-		}
+	return nil
+}
+
+func decodeBody(body io.Reader, limit int64, out any) error {
+	text, err := io.ReadAll(io.LimitReader(body, limit+1))
+	switch {
+	case err != nil:
+		return err
+	case int64(len(text)) > limit:
+		return tooLargeError{limit}
+	case out == nil:
+		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("%s %s: %w", method, url, err)
+	if err := json.Unmarshal(text, out); err != nil {
+		return fmt.Errorf("the response is not from Keylime: %w", err)
 	}
 	return nil
 }

@@ -7,13 +7,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"time"
 
-	"funlab.casa/omen/internal/util/requestlog"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -69,29 +67,8 @@ func (s *Session) Do(ctx context.Context, r Request, response any) error {
 	if err != nil {
 		return err
 	}
-	resp, err := requestlog.Send(request, s.http.Do)
-	if err != nil {
-		return s.target.wrapIfWrongLeaf(err)
-	}
-	defer resp.Body.Close()
-	url := *request.URL
-	url.RawQuery = "" // omit the query from errors, since it may contain an entire quote
-	if resp.StatusCode/100 != 2 {
-		return withServerMessage(&StatusError{Method: request.Method, URL: url.String(), Status: resp.StatusCode}, resp.Body)
-	}
-	limit := cmp.Or(r.Limit, maxResponseSize)
-	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
-	switch {
-	case err != nil:
-	case int64(len(body)) > limit:
-		err = fmt.Errorf("the response is larger than %d bytes", limit)
-	case response != nil && json.Unmarshal(body, response) != nil:
-		err = errors.New("the response is not from Keylime")
-	}
-	if err != nil {
-		return fmt.Errorf("%s %s: %w", request.Method, url.String(), err)
-	}
-	return nil
+	err = exchange(s.http, request, func(status int) bool { return status/100 == 2 }, cmp.Or(r.Limit, maxResponseSize), response)
+	return s.target.wrapIfWrongLeaf(err)
 }
 
 func (s *Session) newRequest(ctx context.Context, r Request) (*http.Request, error) {

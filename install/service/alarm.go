@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -125,7 +126,7 @@ func (c AlarmCommand) await(ctx context.Context, log *os.File, kill func(), stat
 			kill()
 			return fmt.Errorf("killed after %s", c.Patience)
 		}
-		if !sleep(ctx, pause) {
+		if !sleep.For(ctx, pause) {
 			return ctx.Err()
 		}
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/dbus"
 	godbus "github.com/godbus/dbus/v5"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // queryRetryTimeout allows for "systemctl daemon-reexec" or a restart of D-Bus, which package upgrades run.
@@ -21,7 +23,7 @@ const queryRetryTimeout = 5 * time.Second
 func query(ctx context.Context, bus *dbus.Conn, read func(*dbus.Conn) error) error {
 	err := read(bus)
 	deadline := time.Now().Add(queryRetryTimeout)
-	for isUnanswered(err) && time.Now().Before(deadline) && sleep(ctx, jobPollInterval) {
+	for isUnanswered(err) && time.Now().Before(deadline) && sleep.For(ctx, jobPollInterval) {
 		err = readOnNewConnection(ctx, read)
 	}
 	return err

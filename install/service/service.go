@@ -36,6 +36,7 @@ import (
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // Spec describes how to find and control a service.
@@ -241,22 +242,12 @@ func reportProgressFrom(ctx context.Context, service string, waited time.Duratio
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for sleep(ctx, ProgressInterval) {
+		for sleep.For(ctx, ProgressInterval) {
 			waited += ProgressInterval
 			report(service, waited)
 		}
 	})
 	return func() { cancel(); wg.Wait() }
-}
-
-// sleep waits for the given duration. It returns false if ctx is done first.
-func sleep(ctx context.Context, pause time.Duration) bool {
-	select {
-	case <-time.After(pause):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // unitProperties returns the properties of a service's unit, or nil if the service has no unit.

@@ -13,6 +13,7 @@ import (
 
 	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -66,7 +67,7 @@ func (u *Unit) Reload(ctx context.Context, reload Reload) error {
 	if !canReload(properties, reload) || isKeylime(u.name) {
 		return u.restart(ctx)
 	}
-	if !sleep(ctx, reloadDelay(properties)) {
+	if !sleep.For(ctx, reloadDelay(properties)) {
 		return context.Cause(ctx)
 	}
 	if !reload.IsZero() {

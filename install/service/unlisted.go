@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/coreos/go-systemd/v22/dbus"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // ReloadWithoutRestart reloads a running unit, with reload's command if it has one. Unlike [Unit.Reload], it
@@ -24,7 +26,7 @@ func ReloadWithoutRestart(ctx context.Context, name string, reload Reload) error
 		if reload.Signal != "" || !canReload(properties, reload) {
 			return fmt.Errorf("%s %w", name, ErrNoReload)
 		}
-		if !sleep(ctx, reloadDelay(properties)) {
+		if !sleep.For(ctx, reloadDelay(properties)) {
 			return context.Cause(ctx)
 		}
 		if reload.IsZero() {

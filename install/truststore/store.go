@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // A Store is the trust store of a host.
@@ -227,7 +228,7 @@ func writeOrRemove(dir *safefs.Dir, name string, root *x509.Certificate) error {
 	if root == nil {
 		return dir.Remove(name)
 	}
-	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: keypair.EncodeCertificates([]*x509.Certificate{root})})
+	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: x509util.EncodeCertificates([]*x509.Certificate{root})})
 }
 
 func (s Store) update(ctx context.Context, distro distroLayout, removed []string) error {

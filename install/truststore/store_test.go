@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // A fakeHost is a trust store in a temporary directory that records commands instead of running
@@ -101,7 +102,7 @@ func TestSyncOnEachDistribution(t *testing.T) {
 			if err := h.Verify(root); errhint.Of(err) != tc.command {
 				t.Errorf("an empty bundle: %v", err)
 			}
-			h.write(tc.bundle, append([]byte("# Root\n"), keypair.EncodeCertificates([]*x509.Certificate{root})...))
+			h.write(tc.bundle, append([]byte("# Root\n"), x509util.EncodeCertificates([]*x509.Certificate{root})...))
 			h.checkSync(tc.command + tc.removalSuffix)
 			if err := h.Verify(root); err != nil {
 				t.Error(err)

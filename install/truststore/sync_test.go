@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 type readOnlyJournal struct{ Journal }
@@ -61,7 +61,7 @@ func TestSyncRemovesOnlyItsOwnFiles(t *testing.T) {
 func TestSyncRemovesRootAppendedToManagedFile(t *testing.T) {
 	h := newFakeHost(t, localCADir+"/theirs.crt", updateCommand)
 	root := newRoot(t)
-	h.write(h.File(root), keypair.EncodeCertificates([]*x509.Certificate{root, newRoot(t)}))
+	h.write(h.File(root), x509util.EncodeCertificates([]*x509.Certificate{root, newRoot(t)}))
 	h.checkSync(updateCommand, root)
 }
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // maxResponseSize is the largest response that a PC Client TPM sends, 4096 bytes
@@ -98,9 +100,7 @@ func (c *commandConn) send(ctx context.Context, command []byte) ([]byte, error) 
 			c.tracker.update(command, response)
 			return response, nil
 		}
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		if !sleep.For(ctx, backoff) {
 			return nil, ctx.Err()
 		}
 		backoff = min(2*backoff, time.Second/2)

@@ -19,6 +19,8 @@ import (
 	"github.com/gofrs/flock"
 	"github.com/google/go-tpm/tpm2"
 	"golang.org/x/sys/unix"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // Config selects the TPM to open, and sets passwords and timeouts.
@@ -176,10 +178,8 @@ func dial(ctx context.Context, network, address string, wait time.Duration) (net
 		if !errors.Is(err, unix.EAGAIN) || time.Now().After(deadline) {
 			return connection, err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 10*time.Millisecond) {
 			return nil, errors.Join(err, ctx.Err())
-		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }

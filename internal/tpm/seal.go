@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/google/go-tpm/tpm2"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // MaxSecretSize is the maximum size of a sealed secret, in bytes (MAX_SYM_DATA, TPM 2.0 part 2, annex
@@ -250,9 +252,7 @@ func (s *Storage) unsealWithRetry(ctx context.Context, parent, object Key, polic
 		if attempt >= minUnsealAttempts && time.Now().After(deadline) {
 			return nil, fmt.Errorf("%w: %w", ErrUnsealInterrupted, err)
 		}
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		if !sleep.For(ctx, backoff) {
 			return nil, fmt.Errorf("%w: %w", ErrUnsealInterrupted, ctx.Err())
 		}
 		backoff = min(2*backoff, time.Second/4)

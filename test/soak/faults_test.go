@@ -8,6 +8,8 @@ import (
 	"context"
 	"syscall"
 	"time"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // A fault is a failure that the test injects during a renewal. It may end before or after that
@@ -37,24 +39,15 @@ func (env *soakEnv) runFault(ctx context.Context, f fault) error {
 	if f.inject == nil {
 		return nil
 	}
-	sleep(ctx, time.Duration(env.random.IntN(1+env.random.IntN(150)))*time.Millisecond)
+	sleep.For(ctx, time.Duration(env.random.IntN(1+env.random.IntN(150)))*time.Millisecond)
 	if err := f.inject(ctx); err != nil {
 		return err
 	}
 	if f.repair == nil {
 		return nil
 	}
-	sleep(ctx, f.duration)
+	sleep.For(ctx, f.duration)
 	return f.repair(ctx)
-}
-
-// sleep waits for d, or until ctx is done. Use it only to time faults, never to wait for a
-// condition.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func (env *soakEnv) allFaults() []fault {

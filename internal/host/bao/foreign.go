@@ -4,11 +4,12 @@ package bao
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
 	"strings"
+
+	"funlab.casa/omen/internal/shared/baoresponse"
 )
 
 // A foreign response comes from a proxy or another service in place of OpenBao, so it says nothing about
@@ -37,14 +38,7 @@ func isForeignRejection(response *http.Response) bool {
 	if err != nil {
 		return false // the next read returns the same error
 	}
-	var fields struct {
-		Errors    *[]string
-		RequestID *string `json:"request_id"` // set in a 404 that carries warnings or metadata
-	}
-	if json.Unmarshal(body, &fields) != nil {
-		return true
-	}
-	return fields.Errors == nil && fields.RequestID == nil
+	return baoresponse.IsForeign(body)
 }
 
 // isForeignRedirect reports whether a redirect leads outside OpenBao's API, as to a proxy's login page. A

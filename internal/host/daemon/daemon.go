@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // Host inspects and renews the certificates of one host. [agent.Agent] implements it.
@@ -257,7 +258,7 @@ func waitOrReceive[T any](ctx context.Context, clock Clock, log *slog.Logger, t 
 	}
 	if err != nil {
 		log.Error("cannot set a timer; checking again later", "error", err)
-		sleep(ctx, minAttemptInterval)
+		sleep.For(ctx, minAttemptInterval)
 	}
 	return msg, received
 }
@@ -270,13 +271,6 @@ func sendLatest[T any](ch chan T, msg T) {
 	default:
 	}
 	ch <- msg
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 // reload loads the configuration again. If that fails, the daemon keeps the old configuration.

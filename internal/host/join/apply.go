@@ -21,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // hostState is the state of the host at the start of a join, together with the handles that the
@@ -215,7 +216,7 @@ func missingProgramHint(profile keylime.Profile) string {
 // onlyUnlistedFailed reports whether a renewal of names has renewed all that the join command lists.
 func (j *Join) onlyUnlistedFailed(c *config.Config, names []string, outcome *agent.Outcome) bool {
 	if outcome != nil {
-		names = subtract(names, outcome.Renewed)
+		names = lists.Subtract(names, outcome.Renewed...)
 	}
 	return !slices.ContainsFunc(c.Certificates, func(cert config.Certificate) bool {
 		return slices.Contains(names, cert.Name) && hasProfile(j.Command.Programs, cert.ProfileName())

@@ -25,6 +25,7 @@ import (
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
 	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/tpmsim"
 )
 
@@ -199,7 +200,7 @@ func testRepeatedJoin(t *testing.T, sim *tpmsim.TPM) {
 	text := string(must.Get(os.ReadFile(f.ConfigPath))(t))
 	for name, profile := range map[string]string{"nginx": "nginx", program.Trust: program.TrustAnyName} {
 		writeFile(t, f.ConfigPath, mustEdit(t, text, certificateEdit(program.Certificate{Name: name, Profile: profile})))
-		f.Command.Programs = subtract([]string{name}, trustProfiles)
+		f.Command.Programs = lists.Subtract([]string{name}, trustProfiles...)
 		if must.Get(f.requestAdmission(t.Context()))(t) != nil {
 			t.Errorf("the join is complete although %s is not installed", name)
 		}

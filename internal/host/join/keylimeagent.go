@@ -55,7 +55,7 @@ func otherAgentUnits(before, next *config.Config) (units []string) {
 			units = lists.Union(units, unit)
 		}
 	}
-	return subtract(units, used)
+	return lists.Subtract(units, used...)
 }
 
 // disableOtherAgent disables those of [change.otherAgentUnits] that are enabled. The units of the two

@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 const (
@@ -55,7 +56,7 @@ func checkAgentReplaced(t *testing.T, c *change, successor string) {
 	if len(c.vacate)+len(c.remove)+len(c.kept) > 0 {
 		t.Errorf("vacates %q, removes %q, keeps %q", c.vacate, c.remove, c.kept)
 	}
-	if missing := subtract([]string{pullUnit, pushUnit}, c.units); len(missing) > 0 {
+	if missing := lists.Subtract([]string{pullUnit, pushUnit}, c.units...); len(missing) > 0 {
 		t.Errorf("a rollback would not restore %q", missing)
 	}
 }

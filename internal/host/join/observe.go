@@ -82,7 +82,3 @@ func (h *hostState) changedRoots(p *plan) (names []string, err error) {
 	}
 	return names, nil
 }
-
-func subtract(list, items []string) []string {
-	return slices.DeleteFunc(slices.Clone(list), func(item string) bool { return slices.Contains(items, item) })
-}

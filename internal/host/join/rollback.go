@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -62,7 +63,7 @@ func (j *Join) removeAdditions(ctx context.Context, s *snapshot, updated *agent.
 	if err != nil {
 		return err
 	}
-	for _, name := range subtract(running, s.running) {
+	for _, name := range lists.Subtract(running, s.running...) {
 		if err := controlUnit(ctx, name, service.Controller.Stop); err != nil {
 			return err
 		}
@@ -76,7 +77,7 @@ func (j *Join) restartStoppedUnits(ctx context.Context, s *snapshot) {
 	if err != nil {
 		return // rollbackError reports it
 	}
-	for _, name := range subtract(s.running, running) {
+	for _, name := range lists.Subtract(s.running, running...) {
 		if err := controlUnit(ctx, name, service.Controller.Restart); err != nil {
 			j.Log.Warn("cannot start a service again", "unit", name, "error", err)
 		}

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // A snapshot holds the data that is needed to roll back a join, and to check the result. The backup of
@@ -92,7 +93,7 @@ func (s *snapshot) startedUnits(ctx context.Context, c *config.Config) map[strin
 	running, _ := service.ActiveUnits(ctx, s.units)
 	started := map[string]string{}
 	for _, cert := range c.Certificates {
-		if unit := agent.UnitOf(&cert); slices.Contains(subtract(running, s.running), unit) {
+		if unit := agent.UnitOf(&cert); slices.Contains(lists.Subtract(running, s.running...), unit) {
 			started[cert.Name] = unit
 		}
 	}
@@ -116,10 +117,10 @@ func (s *snapshot) differences(ctx context.Context) (differences []string) {
 	if err != nil {
 		return append(differences, "the state of the services is unknown: "+err.Error())
 	}
-	for _, unit := range subtract(s.running, running) {
+	for _, unit := range lists.Subtract(s.running, running...) {
 		differences = append(differences, unit+" is no longer running")
 	}
-	for _, unit := range subtract(running, s.running) {
+	for _, unit := range lists.Subtract(running, s.running...) {
 		differences = append(differences, unit+" was started")
 	}
 	return differences

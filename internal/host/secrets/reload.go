@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -257,9 +258,7 @@ func checkStillRunning(ctx context.Context, secret *config.Secret, svc service.C
 	if err != nil {
 		return err
 	}
-	select {
-	case <-time.After(duration):
-	case <-ctx.Done():
+	if !sleep.For(ctx, duration) {
 		return ctx.Err()
 	}
 	status, err := service.StatusOf(ctx, svc)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // UnavailableError is an error that Settings.SVID can return to explain why no SVID is available at
@@ -102,10 +103,8 @@ func (e *Endpoint) serveWithRetry(ctx context.Context, settings Settings) {
 			}
 			e.log.Error("cannot serve the workload API", attrs...)
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, retryInterval) {
 			return
-		case <-time.After(retryInterval):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // standbyLag is the time that a standby gets to receive a new CRL from the active node.
@@ -21,7 +22,7 @@ func (r *Revocation) checkPublished(bao *openbao.Client, mount string) {
 	missing := missingFromCRLs(bao, mount, r.Revoked)
 	if len(missing) > 0 && bao.Err() == nil {
 		// A standby may have served the previous CRL. After a cancellation, the second read fails.
-		openbao.Sleep(bao.Context(), standbyLag)
+		sleep.For(bao.Context(), standbyLag)
 		missing = missingFromCRLs(bao, mount, missing)
 	}
 	if err := bao.Err(); err != nil {

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // SharesPath is the path of the file that stores the TPM-sealed key shares.
@@ -140,7 +140,7 @@ func (m Machine) lock(ctx context.Context) (*os.File, error) {
 			return dir, nil
 		}
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			openbao.Sleep(ctx, pollInterval)
+			sleep.For(ctx, pollInterval)
 			err = context.Cause(ctx)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/internal/tpm/latetpm"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // ErrLateTPM means that the TPM device appeared after systemd had set up the sandbox of
@@ -63,7 +63,7 @@ func (w driverWaiter) wait(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	for !w.device.InKernel() {
-		if !openbao.Sleep(ctx, pollInterval) {
+		if !sleep.For(ctx, pollInterval) {
 			return cause
 		}
 	}

@@ -26,7 +26,7 @@ var (
 	stringSchema     = map[string]any{"type": "string"}
 	stringListSchema = map[string]any{"anyOf": []any{stringSchema, map[string]any{"type": "array", "items": stringSchema, "minItems": 1}}}
 	boolSchema       = map[string]any{"type": "boolean"}
-	durationSchema   = map[string]any{"type": "string", "pattern": "^([0-9]+(h|m|s|d|w))+$"}
+	durationSchema   = map[string]any{"type": "string", "pattern": "^([0-9]+ ?(h|m|s|d|w|min|(minute|hour|day|week)s?) ?)+$"}
 	// serviceSchema allows a list of names, or a table, which has the keys of agent.toml.
 	serviceSchema = map[string]any{"anyOf": []any{stringListSchema, tableSchema}}
 	tableSchema   = map[string]any{"type": "object"}

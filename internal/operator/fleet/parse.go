@@ -3,7 +3,6 @@
 package fleet
 
 import (
-	"bytes"
 	"errors"
 	"maps"
 	"slices"
@@ -12,8 +11,8 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/settings"
-	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/safetoml"
 )
 
@@ -43,9 +42,7 @@ func parseText(file string, text []byte) *parser {
 		p.Add(0, "split the fleet into several files", "the file is longer than %d bytes", MaxSize)
 		return p
 	}
-	// Text that was copied from a web page often contains no-break spaces.
-	text = bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
-	p.decode(string(text))
+	p.decode(string(config.NormalizeText(text)))
 	return p
 }
 

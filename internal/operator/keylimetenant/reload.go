@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -48,10 +49,8 @@ func awaitReload(ctx context.Context, listAgents func(context.Context) (map[stri
 			return fmt.Errorf("the verifier has not polled %s twice within %s", termsafe.Count(len(waiting), "Keylime agent"), reloadTimeout)
 		}
 		// Poll less often if the list is slow, as it is for a large fleet.
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, max(time.Second, 2*time.Since(requested))) {
 			return context.Cause(ctx)
-		case <-time.After(max(time.Second, 2*time.Since(requested))):
 		}
 	}
 }

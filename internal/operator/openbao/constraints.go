@@ -3,7 +3,6 @@
 package openbao
 
 import (
-	"bytes"
 	"crypto/x509"
 	"fmt"
 	"slices"
@@ -29,7 +28,7 @@ func UsageOf(server, client bool) issuer.Usage {
 // there is none. During a CA rotation the chain has several paths to a root, and one valid path is enough.
 // The search is breadth-first, because the shortest path to a CA is the best one for its path length limit.
 func ExplainRejection(chain []*x509.Certificate, usage issuer.Usage) (reason string) {
-	level := lists.Filter(chain, func(ca *x509.Certificate) bool { return isSameCA(ca, chain[0]) })
+	level := lists.Filter(chain, func(ca *x509.Certificate) bool { return x509util.IsSameCA(ca, chain[0]) })
 	unvisited := x509util.Subtract(chain, level)
 	for casBelow := 0; len(level) > 0; casBelow++ {
 		var parents []*x509.Certificate
@@ -48,12 +47,6 @@ func ExplainRejection(chain []*x509.Certificate, usage issuer.Usage) (reason str
 		level = parents
 	}
 	return reason
-}
-
-// isSameCA reports whether two certificates have the same subject and key, as a root and its cross
-// certificate do.
-func isSameCA(a, b *x509.Certificate) bool {
-	return bytes.Equal(a.RawSubject, b.RawSubject) && bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }
 
 // violatedConstraint describes why ca may not be in a chain that has casBelow other CAs between ca and a

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/util/dial"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // The delay between attempts to write the fleet lock, and the timeout of each attempt.
@@ -59,7 +60,7 @@ func (c *Client) RunLocked(revision int64, ttl time.Duration, work func(*Client)
 // keepAlive extends the lock periodically until ctx is done. If that keeps failing, it returns an
 // error before the lock expires and another operator can acquire it.
 func (l *lease) keepAlive(ctx context.Context) (err error) {
-	for err == nil && Sleep(ctx, l.remaining()-l.ttl*2/3) {
+	for err == nil && sleep.For(ctx, l.remaining()-l.ttl*2/3) {
 		err = l.writeWithRetry(ctx, l.remaining()-l.ttl/10, false)
 	}
 	return err
@@ -95,7 +96,7 @@ func (l *lease) writeWithRetry(ctx context.Context, timeout time.Duration, done 
 		uncertain := l.revisionUncertain
 		l.mu.Unlock()
 		cancel()
-		if !uncertain || time.Until(deadline) < lockRetryInterval || !Sleep(ctx, lockRetryInterval) {
+		if !uncertain || time.Until(deadline) < lockRetryInterval || !sleep.For(ctx, lockRetryInterval) {
 			return err
 		}
 	}
@@ -137,15 +138,6 @@ func (l *lease) refreshRevision(c *Client) {
 	default:
 		l.revision = lock.Revision
 	}
-}
-
-// Sleep waits for d or until ctx is done. It returns false if ctx is done.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }
 
 // LockContentionError means that another operator holds the fleet lock, or has held it since the

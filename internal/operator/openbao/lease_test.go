@@ -16,6 +16,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // fakeLockServer implements the auth method's fleet lock endpoint, and can drop requests or
@@ -107,7 +108,7 @@ func TestLockSurvivesBriefOutage(t *testing.T) {
 			must.OK(t, connectToHandler(t, l).RunLocked(7, 9*time.Second, func(c *Client) error {
 				ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 				defer cancel()
-				for writes := 0; writes < 4 && Sleep(ctx, 10*time.Millisecond); {
+				for writes := 0; writes < 4 && sleep.For(ctx, 10*time.Millisecond); {
 					_, _, writes = l.state()
 				}
 				return context.Cause(ctx)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/util/dial"
+	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -162,7 +163,7 @@ func (n *Node) awaitPlugin(auth, digest string, deadline time.Time) error {
 		if hasDigest && n.client.RunsPlugin(auth, mount) {
 			return nil
 		}
-		if time.Now().After(deadline) || !Sleep(n.client.ctx, 100*time.Millisecond) {
+		if time.Now().After(deadline) || !sleep.For(n.client.ctx, 100*time.Millisecond) {
 			return errPluginNotRunning
 		}
 	}

@@ -10,17 +10,19 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+
+	"funlab.casa/omen/internal/util/sleep"
 )
 
 // Over a satellite or modem connection, the handshake and the response can each take many seconds.
 func TestClientToleratesSlowNetwork(t *testing.T) {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		Sleep(r.Context(), 6*time.Second)
+		sleep.For(r.Context(), 6*time.Second)
 		_, _ = w.Write([]byte(`{"data": {"answered": true}}`))
 	})
 	slow := httptest.NewUnstartedServer(handler)
 	slow.TLS = &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		Sleep(hello.Context(), 11*time.Second) // the library's default timeout is 10 seconds
+		sleep.For(hello.Context(), 11*time.Second) // the library's default timeout is 10 seconds
 		return nil, nil
 	}}
 	slow.StartTLS()

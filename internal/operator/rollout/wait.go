@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -34,7 +35,7 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline ti
 		if len(mayStillSync) == 0 || delay <= 0 {
 			break
 		}
-		if bao.Err() != nil || !openbao.Sleep(bao.Context(), delay) {
+		if bao.Err() != nil || !sleep.For(bao.Context(), delay) {
 			break
 		}
 		diff = nil

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
+	"funlab.casa/omen/issuer"
 )
 
 // CA describes a root or an issuing CA of the fleet.
@@ -208,6 +209,6 @@ func (a *authority) hasCrossSigned(root *x509.Certificate) bool {
 	return a.findInMount(func(ca *openbao.CA) bool {
 		c := ca.Certificate()
 		return bytes.Equal(c.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo) &&
-			slices.ContainsFunc(a.roots, func(current *x509.Certificate) bool { return isIssuerOf(current, c) })
+			slices.ContainsFunc(a.roots, func(current *x509.Certificate) bool { return issuer.SignedBy(c, current) })
 	}) != nil
 }

@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"funlab.casa/omen/internal/util/pemutil"
+	"funlab.casa/omen/internal/util/bom"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/safetoml"
 )
@@ -148,7 +148,7 @@ func ReadTrustedFile(path string) (text []byte, err error) {
 
 // NormalizeText removes a byte order mark, and the no-break spaces of text that was copied from a web page.
 func NormalizeText(text []byte) []byte {
-	return bytes.ReplaceAll(pemutil.DecodeBOM(text), []byte("\u00a0"), []byte(" "))
+	return bytes.ReplaceAll(bom.Decode(text), []byte("\u00a0"), []byte(" "))
 }
 
 // resolveTrustedPath resolves the symlinks in path. It fails if a user other than root could redirect

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 const (
@@ -33,14 +33,14 @@ func Width(w io.Writer) int {
 	if !ok {
 		return 0
 	}
-	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	columns, _, err := term.GetSize(int(f.Fd()))
 	switch {
 	case err != nil:
 		return 0
-	case size.Col == 0:
+	case columns == 0:
 		return defaultWidth
 	}
-	return int(size.Col)
+	return columns
 }
 
 // NewWriter returns a writer that passes each write through [Text], or w itself if width is 0. Each

@@ -11,7 +11,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"slices"
-	"strings"
 )
 
 // Subtract returns a copy of certs without the certificates in excluded.
@@ -19,13 +18,22 @@ func Subtract(certs, excluded []*x509.Certificate) []*x509.Certificate {
 	return slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return slices.ContainsFunc(excluded, c.Equal) })
 }
 
-// EncodePEM returns one PEM block for each certificate, in the given order.
-func EncodePEM(certs ...*x509.Certificate) string {
-	var text strings.Builder
+// EncodeCertificates returns one PEM block for each certificate, in the given order. It returns nil if
+// there is no certificate.
+func EncodeCertificates(certs []*x509.Certificate) (text []byte) {
 	for _, c := range certs {
-		text.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
 	}
-	return text.String()
+	return text
+}
+
+// EncodePEM is like [EncodeCertificates], but returns a string.
+func EncodePEM(certs ...*x509.Certificate) string { return string(EncodeCertificates(certs)) }
+
+// IsSameCA reports whether two certificates have the same subject and key, as a root and its cross
+// certificate do.
+func IsSameCA(a, b *x509.Certificate) bool {
+	return bytes.Equal(a.RawSubject, b.RawSubject) && bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }
 
 // Fingerprint returns the SHA-256 of a certificate in hexadecimal.
