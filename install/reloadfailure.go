@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -51,7 +52,7 @@ func readReloadFailure(hs *hostState) (string, error) {
 	rec := &reloadFailureRecord{}
 	err := record.Read(hs.store.Dir, reloadFailureFile, rec)
 	switch {
-	case record.Unreadable(err):
+	case safefs.Unreadable(err):
 		return "", err
 	case err == nil:
 		return rec.Failure, nil

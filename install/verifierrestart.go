@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 const (
@@ -69,7 +70,7 @@ func mayRestartVerifier(ctx context.Context, hs *hostState, svc *managedService)
 		return false, err
 	}
 	last := &verifierRestartRecord{}
-	if err := record.Read(hs.store.Dir, verifierRestartFile, last); record.Unreadable(err) {
+	if err := record.Read(hs.store.Dir, verifierRestartFile, last); safefs.Unreadable(err) {
 		return false, err
 	}
 	// A time in the future means that the clock was set back.

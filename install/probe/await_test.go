@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -16,15 +17,16 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/tlstest"
 )
 
 // The error of the last completed probe is more useful than the error of a probe that the deadline
 // interrupted.
 func TestAwaitServedReturnsLastProbeError(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	served := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
-	installed := issueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
-	address := startServer(t, &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{served}}, keylimeHandler)
+	served := tlstest.IssueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
+	installed := tlstest.IssueKeyPair(t, ca, "localhost", x509.ExtKeyUsageServerAuth)
+	address := tlstest.StartServer(t, &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{served}}, http.NotFound)
 	leaf, err := x509.ParseCertificate(installed.Certificate[0])
 	must.OK(t, err)
 	for range 6 {

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/tlstest"
 )
 
 // MySQL never blocks the loopback address, so the probe must use it as the source for every local
@@ -19,7 +20,7 @@ func TestMySQLProbeConnectsFromLoopback(t *testing.T) {
 	nstest.Run(t, "ip", "address", "add", "10.99.0.1/32", "dev", "lo")
 	nstest.Run(t, "ip", "address", "add", "fd00::1/128", "dev", "lo")
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
+	cert := tlstest.IssueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
 	clientAddrs := make(chan net.Addr, 1)
 	preamble := func(conn net.Conn) bool {
 		clientAddrs <- conn.RemoteAddr()

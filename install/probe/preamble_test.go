@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/tlstest"
 )
 
 // startPreambleServer starts a server that runs preamble on each connection, and then serves TLS if
@@ -114,7 +115,7 @@ func fakeMySQL(greeting string) func(net.Conn) bool {
 // scheme, it must return ErrNotTLS, whose message lists the schemes.
 func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
+	cert := tlstest.IssueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
 	for name, tc := range map[string]struct {
 		preamble func(net.Conn) bool
 		scheme   string
@@ -142,7 +143,7 @@ func TestProbeNegotiatesTLSPerProtocol(t *testing.T) {
 // unlimited amount of data.
 func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
+	cert := tlstest.IssueKeyPair(t, ca, "db.test", testca.ServerUsage()...)
 	const banner, hello = "220 mail.test\r\n", "250 mail.test\r\n"
 	for name, tc := range map[string]struct {
 		hello  func(net.Conn) bool
@@ -170,7 +171,7 @@ func TestFailedNegotiationReportsServerResponse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			address := tc.scheme + startPreambleServer(t, cert, "127.0.0.1", tc.hello)
-			checkError(t, CheckServed(t.Context(), Target{Address: address, Leaf: cert.Leaf, Bundle: ca.Bundle()}), tc.want)
+			tlstest.CheckError(t, CheckServed(t.Context(), Target{Address: address, Leaf: cert.Leaf, Bundle: ca.Bundle()}), tc.want)
 		})
 	}
 }

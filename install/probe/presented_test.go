@@ -6,18 +6,20 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"net/http"
 	"testing"
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/tlstest"
 )
 
 // Presented must return the certificate regardless of its issuer, its validity and the server's
 // cipher suites. It must fail if the server has no usable certificate.
 func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 	ca, otherCA := testca.New(t, "test CA"), testca.New(t, "by hand")
-	wanted := issueKeyPair(t, ca, "web.test", testca.ServerUsage()...)
+	wanted := tlstest.IssueKeyPair(t, ca, "web.test", testca.ServerUsage()...)
 	issue := func(want testca.LeafOptions) tls.Certificate {
 		chain, key := otherCA.Issue(t, want)
 		loaded, err := tls.X509KeyPair(chain, key)
@@ -41,7 +43,7 @@ func TestPresentedReturnsUntrustedCertificates(t *testing.T) {
 		"no certificate":                 {&tls.Config{GetCertificate: noCertificate}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := Presented(t.Context(), startServer(t, tc.config, keylimeHandler), wanted.Leaf)
+			got, err := Presented(t.Context(), tlstest.StartServer(t, tc.config, http.NotFound), wanted.Leaf)
 			if !got.Equal(tc.want) || (err == nil) != (tc.want != nil) {
 				t.Errorf("presented %v, %v", got, err)
 			}

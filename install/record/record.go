@@ -24,7 +24,6 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"syscall"
 
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -142,21 +141,13 @@ func Load(dir *safefs.Dir, name string, r Record, log *slog.Logger) (exists, cor
 	if cause == nil || errors.Is(cause, fs.ErrNotExist) {
 		return cause == nil, false, nil
 	}
-	if Unreadable(cause) || errors.Is(cause, ErrNewer) {
+	if safefs.Unreadable(cause) || errors.Is(cause, ErrNewer) {
 		return false, false, cause
 	}
 	_ = dir.Remove(name + ".bad") // if the old file remains, MoveAside picks another name
 	movedTo, moveErr := dir.MoveAside(name, dir, name)
 	log.Warn("moved a corrupt state file aside", "path", cmp.Or(movedTo, dir.Path()+"/"+name), "cause", cause, "error", moveErr)
 	return false, true, nil
-}
-
-// Unreadable reports whether a read failed for a reason that is unrelated to the file's content,
-// such as an I/O error or missing permissions. It is false for a file that is missing, corrupt or
-// of the wrong type.
-func Unreadable(err error) bool {
-	errno, ok := errors.AsType[syscall.Errno](err)
-	return ok && errno != syscall.ENOENT && errno != syscall.ELOOP && errno != syscall.EISDIR && errno != syscall.ENXIO
 }
 
 // Remove durably removes a record.

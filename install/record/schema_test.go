@@ -5,10 +5,8 @@ package record
 import (
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -78,17 +76,6 @@ func TestLoadMovesOnlyCorruptOrUntrustedRecordAside(t *testing.T) {
 				t.Errorf("moved: %t, corrupt: %t, %v", moved, corrupt, err)
 			}
 		})
-	}
-}
-
-func TestUnreadableExcludesDamage(t *testing.T) {
-	for err, want := range map[error]bool{
-		syscall.EIO: true, syscall.EACCES: true,
-		syscall.ENOENT: false, syscall.ELOOP: false, syscall.EISDIR: false, syscall.ENXIO: false, io.ErrUnexpectedEOF: false,
-	} {
-		if Unreadable(err) != want {
-			t.Errorf("%v: want %t", err, want)
-		}
 	}
 }
 

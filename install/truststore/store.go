@@ -17,7 +17,6 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -101,7 +100,7 @@ func (s Store) list(distro distroLayout) (rootListing, error) {
 			continue
 		}
 		data, err := safefs.ReadFile(filepath.Join(s.path(distro.dir), name), maxRootSize)
-		if record.Unreadable(err) {
+		if safefs.Unreadable(err) {
 			files.readErr = errors.Join(files.readErr, err)
 		}
 		files.roots[name] = parseRootFile(name, data)

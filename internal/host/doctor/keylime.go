@@ -12,7 +12,6 @@ import (
 
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/safefs"
@@ -165,7 +164,7 @@ func (env *checkEnv) readTmpfilesRules() tmpfilesRules {
 			text, err := safefs.ReadFile(env.hostPath(file), maxTmpfilesSize)
 			// Masking a file with a symlink to /dev/null is normal, so it is not reported as
 			// unreadable.
-			if record.Unreadable(err) || errors.Is(err, safefs.ErrTooLarge) {
+			if safefs.Unreadable(err) || errors.Is(err, safefs.ErrTooLarge) {
 				rules.readFailures = append(rules.readFailures, unreadableResult(file, err)...)
 			}
 			rules.parse(file, text)

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/keylime/keylimeapi"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -18,7 +18,7 @@ func (t *Tenant) NamedPolicies(ctx context.Context) ([]string, error) {
 			Names []string `json:"runtimepolicy names"`
 		}
 	}
-	if err := t.session.Do(ctx, probe.Request{Path: "/allowlists/", Limit: maxResponseSize}, &response); err != nil {
+	if err := t.session.Do(ctx, keylimeapi.Request{Path: "/allowlists/", Limit: maxResponseSize}, &response); err != nil {
 		return nil, err
 	}
 	agents, err := t.verifier.Agents(ctx)

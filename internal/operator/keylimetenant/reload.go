@@ -8,7 +8,7 @@ import (
 	"maps"
 	"time"
 
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/install/keylime/keylimeapi"
 	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -27,9 +27,9 @@ const (
 // AwaitReload waits until the verifier checks all Keylime agents against the policies that it has stored now.
 func (t *Tenant) AwaitReload(ctx context.Context) error { return awaitReload(ctx, t.verifier.Agents) }
 
-func awaitReload(ctx context.Context, listAgents func(context.Context) (map[string]probe.AgentStatus, error)) error {
+func awaitReload(ctx context.Context, listAgents func(context.Context) (map[string]keylimeapi.AgentStatus, error)) error {
 	start := time.Now()
-	var waiting map[string]probe.AgentStatus // as first listed
+	var waiting map[string]keylimeapi.AgentStatus // as first listed
 	for {
 		requested := time.Now()
 		current, err := listAgents(ctx)
@@ -39,7 +39,7 @@ func awaitReload(ctx context.Context, listAgents func(context.Context) (map[stri
 		if waiting == nil {
 			waiting = maps.Clone(current)
 		}
-		maps.DeleteFunc(waiting, func(uuid string, first probe.AgentStatus) bool {
+		maps.DeleteFunc(waiting, func(uuid string, first keylimeapi.AgentStatus) bool {
 			return !mayHaveOldPolicy(first, current[uuid], time.Since(start))
 		})
 		if len(waiting) == 0 {
@@ -57,13 +57,13 @@ func awaitReload(ctx context.Context, listAgents func(context.Context) (map[stri
 
 // mayHaveOldPolicy reports whether the verifier may still request a quote that it scheduled before the agent
 // had the status first. current is the zero value if the agent has been deleted.
-func mayHaveOldPolicy(first, current probe.AgentStatus, elapsed time.Duration) bool {
+func mayHaveOldPolicy(first, current keylimeapi.AgentStatus, elapsed time.Duration) bool {
 	isAddedAgain := current.Count < first.Count
 	switch {
 	case current.Push, isAddedAgain, current.Count >= first.Count+quotesUntilReload:
 		return false
-	case current.Verdict == probe.VerdictRetrying, current.Verdict == probe.VerdictPending:
+	case current.Verdict == keylimeapi.VerdictRetrying, current.Verdict == keylimeapi.VerdictPending:
 		return elapsed < maxRetryDelay
 	}
-	return current.Verdict == probe.VerdictAttested
+	return current.Verdict == keylimeapi.VerdictAttested
 }

@@ -1,35 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package probe
+package keylimeapi
 
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"time"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/util/requestlog"
 )
 
 // maxResponseSize is the default limit for a response body, in bytes.
 const maxResponseSize = 1 << 20
 
-// tooLargeError means that a response exceeds its limit in bytes.
-type tooLargeError struct{ limit int64 }
+// tooLargeError means that a response exceeds maxResponseSize.
+type tooLargeError struct{}
 
-func (e tooLargeError) Error() string {
-	if e.limit == maxResponseSize {
-		return "the response is larger than 1 MiB"
-	}
-	return fmt.Sprintf("the response is larger than %d bytes", e.limit)
-}
-
-func (e tooLargeError) Unwrap() error { return &http.MaxBytesError{Limit: e.limit} }
+func (tooLargeError) Error() string { return "the response is larger than 1 MiB" }
+func (tooLargeError) Unwrap() error { return &http.MaxBytesError{Limit: maxResponseSize} }
 
 // NotFound reports whether err is a [StatusError] with status 404.
 func NotFound(err error) bool {
@@ -51,32 +46,26 @@ func (e *StatusError) Error() string {
 
 // Client sends requests to one Keylime service, optionally with a client certificate.
 type Client struct {
-	target Target
+	target probe.Target
 	http   *http.Client
 }
 
 // NewClient returns a client for t. clientCert may be nil. If t.Leaf is set, the service must
 // present exactly that certificate. Otherwise its certificate must be valid for the host name in
 // t.Address.
-func NewClient(t Target, clientCert *tls.Certificate) (*Client, error) {
-	config, err := t.tlsConfig()
+func NewClient(t probe.Target, clientCert *tls.Certificate) (*Client, error) {
+	client, err := t.HTTPClient(clientCert)
 	if err != nil {
 		return nil, err
 	}
-	offerClientCert(config, clientCert, func() {})
-	return &Client{target: t, http: httpClient(config, 2*dialTimeout)}, nil
+	return &Client{target: t, http: client}, nil
 }
 
-// httpClient returns a client that follows no redirects and uses no proxy.
-func httpClient(config *tls.Config, timeout time.Duration) *http.Client {
-	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
-		return connect(ctx, address, dialTimeout)
-	}
-	return &http.Client{
-		Transport:     &http.Transport{TLSClientConfig: config, DisableKeepAlives: true, Proxy: nil, DialContext: dial},
-		Timeout:       timeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
+// NewPinnedClient returns a client for a service that must present exactly leaf. The caller must get leaf
+// from a trusted source; see [probe.Target.PinnedHTTPClient].
+func NewPinnedClient(address string, leaf *x509.Certificate, clientCert *tls.Certificate) *Client {
+	t := probe.Target{Address: address, Leaf: leaf}
+	return &Client{target: t, http: t.PinnedHTTPClient(clientCert)}
 }
 
 // Versions is the response of Keylime's /version endpoint.
@@ -96,12 +85,12 @@ func (c *Client) Version(ctx context.Context) (versions Versions, err error) {
 // which may be nil. Any status other than 200 results in a [StatusError].
 func (c *Client) Results(ctx context.Context, path string, out any) error {
 	err := doJSON(ctx, c.http, http.MethodGet, "https://"+c.target.Address+path, out)
-	return c.target.wrapIfWrongLeaf(err)
+	return c.target.WrapIfWrongLeaf(err)
 }
 
 // PlainVersion fetches /version over plain HTTP, from an agent that does not use mTLS yet.
 func PlainVersion(ctx context.Context, address string) (versions Versions, err error) {
-	err = doJSON(ctx, httpClient(nil, 5*time.Second), http.MethodGet, "http://"+address+"/version", &versions)
+	err = doJSON(ctx, probe.PlainHTTPClient(5*time.Second), http.MethodGet, "http://"+address+"/version", &versions)
 	return versions, err
 }
 
@@ -142,8 +131,10 @@ func decodeBody(body io.Reader, limit int64, out any) error {
 	switch {
 	case err != nil:
 		return err
+	case int64(len(text)) > limit && limit == maxResponseSize:
+		return tooLargeError{}
 	case int64(len(text)) > limit:
-		return tooLargeError{limit}
+		return fmt.Errorf("the response is larger than %d bytes", limit)
 	case out == nil:
 		return nil
 	}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package probe
+package keylimeapi
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"time"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -28,7 +29,7 @@ const (
 // Session sends requests to the REST API of a Keylime server or agent. Unlike a [Client], it reuses
 // its connections, because each handshake may require a TPM signature.
 type Session struct {
-	target Target
+	target probe.Target
 	http   *http.Client
 	prefix string
 }
@@ -50,7 +51,7 @@ func (c *Client) Open(ctx context.Context) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	transport := c.http.Transport.(*http.Transport).Clone() //nolint:forcetypeassert // httpClient always sets an *http.Transport
+	transport := c.http.Transport.(*http.Transport).Clone() //nolint:forcetypeassert // package probe always sets an *http.Transport
 	transport.DisableKeepAlives = false
 	transport.MaxIdleConnsPerHost = maxIdleConnections
 	client := &http.Client{Transport: transport, Timeout: sessionTimeout, CheckRedirect: c.http.CheckRedirect}
@@ -68,7 +69,7 @@ func (s *Session) Do(ctx context.Context, r Request, response any) error {
 		return err
 	}
 	err = exchange(s.http, request, func(status int) bool { return status/100 == 2 }, cmp.Or(r.Limit, maxResponseSize), response)
-	return s.target.wrapIfWrongLeaf(err)
+	return s.target.WrapIfWrongLeaf(err)
 }
 
 func (s *Session) newRequest(ctx context.Context, r Request) (*http.Request, error) {
@@ -102,5 +103,5 @@ func withServerMessage(failure *StatusError, body io.Reader) error {
 
 // PlainResults is like [Client.Results], but uses plain HTTP, for an agent that has mTLS disabled.
 func PlainResults(ctx context.Context, address, path string, out any) error {
-	return doJSON(ctx, httpClient(nil, 2*dialTimeout), http.MethodGet, "http://"+address+path, out)
+	return doJSON(ctx, probe.PlainHTTPClient(probe.RequestTimeout), http.MethodGet, "http://"+address+path, out)
 }

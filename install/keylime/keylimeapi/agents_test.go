@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package probe
+package keylimeapi
 
 import (
 	"crypto/tls"
@@ -14,8 +14,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/tlstest"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -55,9 +57,9 @@ func (v fakeVerifier) serveHTTP(w http.ResponseWriter, r *http.Request) {
 func (v fakeVerifier) status(t *testing.T) AgentStatus {
 	t.Helper()
 	ca := testca.New(t, "ca")
-	server := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
-	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, v.serveHTTP)
-	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil)
+	server := tlstest.IssueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
+	address := tlstest.StartServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, v.serveHTTP)
+	client, err := NewClient(probe.Target{Address: address, Bundle: ca.Bundle()}, nil)
 	must.OK(t, err)
 	agents, err := client.Agents(t.Context())
 	if err != nil || len(agents) != 1 {
@@ -180,12 +182,12 @@ func TestAgentStatusIncludesRecordSettings(t *testing.T) {
 }
 
 func TestUntrustedRemoteVerifierIsAnError(t *testing.T) {
-	server := issueKeyPair(t, testca.New(t, "other"), "verifier.test", testca.ServerUsage()...)
-	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, keylimeHandler)
-	client, err := NewClient(Target{Address: address, Bundle: testca.New(t, "ca").Bundle()}, nil)
+	server := tlstest.IssueKeyPair(t, testca.New(t, "other"), "verifier.test", testca.ServerUsage()...)
+	address := tlstest.StartServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, keylimeHandler)
+	client, err := NewClient(probe.Target{Address: address, Bundle: testca.New(t, "ca").Bundle()}, nil)
 	must.OK(t, err)
 	_, err = client.Agents(t.Context())
-	checkError(t, err, "unknown authority")
+	tlstest.CheckError(t, err, "unknown authority")
 }
 
 func TestReadAgents(t *testing.T) {

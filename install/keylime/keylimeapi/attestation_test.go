@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package probe
+package keylimeapi
 
 import (
 	"crypto/tls"
@@ -12,15 +12,17 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
+	"funlab.casa/omen/internal/testutil/tlstest"
 )
 
 func TestClientAgentRequests(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	server := issueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
+	server := tlstest.IssueKeyPair(t, ca, "verifier.test", testca.ServerUsage()...)
 	var reactivated []string
-	address := startServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, func(w http.ResponseWriter, r *http.Request) {
+	address := tlstest.StartServer(t, &tls.Config{Certificates: []tls.Certificate{server}}, func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method + " " + r.URL.Path {
 		case "GET /v2.6/agents/d432fbb3":
 			io.WriteString(w, `{"results":{"operational_state":7,"attestation_status":"PASS","attestation_count":7,
@@ -36,7 +38,7 @@ func TestClientAgentRequests(t *testing.T) {
 			keylimeHandler(w, r)
 		}
 	})
-	client, err := NewClient(Target{Address: address, Bundle: ca.Bundle()}, nil) // no Leaf, so the host name is verified
+	client, err := NewClient(probe.Target{Address: address, Bundle: ca.Bundle()}, nil) // no Leaf, so the host name is verified
 	must.OK(t, err)
 	state, err := client.AgentState(t.Context(), "d432fbb3")
 	if want := (Attestation{7, "PASS", 7, 1000, "10s", "internal.verifier.not_reachable"}); err != nil || state != want {
@@ -81,7 +83,7 @@ func TestAttestationHealthy(t *testing.T) {
 		"push agent timed out":        {Attestation{State: statePush, Status: "TIMEOUT", Last: 1999}, "attestation_status TIMEOUT"},
 		"stale with invalid interval": {Attestation{State: 3, Last: 1980, Interval: "-1h"}, "20s ago"},
 	} {
-		t.Run(name, func(t *testing.T) { checkError(t, tc.state.Healthy(now), tc.want) })
+		t.Run(name, func(t *testing.T) { tlstest.CheckError(t, tc.state.Healthy(now), tc.want) })
 	}
 }
 
@@ -115,7 +117,7 @@ func TestAttestationPredicates(t *testing.T) {
 
 func TestRegistrationTarget(t *testing.T) {
 	ca := testca.New(t, "test CA")
-	cert := issueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
+	cert := tlstest.IssueKeyPair(t, ca, "agent.test", testca.ServerUsage()...)
 	certPEM := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}))
 	good := Registration{"127.0.0.1", 9002, certPEM}
 	target, err := good.Target(ca.Bundle())

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package probe
+package keylimeapi
 
 import (
 	"context"
@@ -100,7 +100,7 @@ func (c *Client) get(ctx context.Context, path string) (*http.Response, error) {
 	}
 	response, err := requestlog.Send(request, c.http.Do)
 	if err != nil {
-		return nil, c.target.wrapIfWrongLeaf(err)
+		return nil, c.target.WrapIfWrongLeaf(err)
 	}
 	// API version 3 responds to the GET of an attestation with status 201.
 	if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusCreated {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package probe
+package keylimeapi
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/util/lazyregexp"
 )
 
@@ -143,7 +144,7 @@ func (c *Client) agentRequest(ctx context.Context, method, agent, action string,
 	if err != nil {
 		return err
 	}
-	return c.target.wrapIfWrongLeaf(doJSON(ctx, c.http, method, "https://"+c.target.Address+prefix+"/agents/"+agent+action, out))
+	return c.target.WrapIfWrongLeaf(doJSON(ctx, c.http, method, "https://"+c.target.Address+prefix+"/agents/"+agent+action, out))
 }
 
 // Reactivate makes the verifier resume polling an agent that it has given up on. Do not call it for
@@ -177,17 +178,17 @@ func (c *Client) EndorsementKey(ctx context.Context, agent string) (string, erro
 }
 
 // Target returns a probe target for the agent's registered address and certificate.
-func (r Registration) Target(bundle []byte) (Target, error) {
+func (r Registration) Target(bundle []byte) (probe.Target, error) {
 	block, _ := pem.Decode([]byte(r.Certificate))
 	if block == nil || block.Type != "CERTIFICATE" {
-		return Target{}, errors.New("the registrar has no certificate for the agent, because the agent registered without mTLS")
+		return probe.Target{}, errors.New("the registrar has no certificate for the agent, because the agent registered without mTLS")
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
-		return Target{}, fmt.Errorf("certificate in the registrar: %w", err)
+		return probe.Target{}, fmt.Errorf("certificate in the registrar: %w", err)
 	}
 	if !hostPattern.MatchString(r.IP) || r.Port <= 0 || r.Port > 65535 {
-		return Target{}, fmt.Errorf("the registrar has the invalid address %q, port %d; check contact_ip and contact_port of the Keylime agent", r.IP, r.Port)
+		return probe.Target{}, fmt.Errorf("the registrar has the invalid address %q, port %d; check contact_ip and contact_port of the Keylime agent", r.IP, r.Port)
 	}
-	return Target{Address: net.JoinHostPort(trimBrackets(r.IP), strconv.Itoa(r.Port)), Leaf: leaf, Bundle: bundle}, nil
+	return probe.Target{Address: net.JoinHostPort(strings.Trim(r.IP, "[]"), strconv.Itoa(r.Port)), Leaf: leaf, Bundle: bundle}, nil
 }
