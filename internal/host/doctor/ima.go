@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -41,7 +42,7 @@ func imaChecks() []Check {
 
 // checkIMA reports only warnings, because the host cannot know whether the verifier has a runtime
 // policy for it, or what that policy excludes.
-func checkIMA(env *checkEnv, agent *install.AgentSurvey) []Result {
+func checkIMA(_ context.Context, env *checkEnv, agent *install.AgentSurvey) []Result {
 	return append(checkIMALog(env, agent), checkSystemdIMAPolicy(env)...)
 }
 
