@@ -82,7 +82,7 @@ func TestFailedHookThatLeavesUnitDownIsRolledBackAtOnce(t *testing.T) {
 
 func TestOnlyAnotherReloadEndsFailure(t *testing.T) {
 	for name, tc := range map[string]struct {
-		action             Action
+		action             string
 		wasReloaded, stays bool
 	}{
 		"reloaded":     {action: ActReload, wasReloaded: true},
