@@ -17,10 +17,10 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
+	"funlab.casa/omen/internal/util/x509util"
 )
 
 // A Store is the trust store of a host.
@@ -100,7 +100,7 @@ func (s Store) list(distro distroLayout) (rootListing, error) {
 			continue
 		}
 		data, err := safefs.ReadFile(filepath.Join(s.path(distro.dir), name), maxRootSize)
-		if record.Unreadable(err) {
+		if safefs.Unreadable(err) {
 			files.readErr = errors.Join(files.readErr, err)
 		}
 		files.roots[name] = parseRootFile(name, data)
@@ -227,7 +227,7 @@ func writeOrRemove(dir *safefs.Dir, name string, root *x509.Certificate) error {
 	if root == nil {
 		return dir.Remove(name)
 	}
-	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: keypair.EncodeCertificates([]*x509.Certificate{root})})
+	return dir.Replace(safefs.File{Name: name, Mode: 0o644, UID: os.Geteuid(), GID: os.Getegid(), Content: x509util.EncodeCertificates([]*x509.Certificate{root})})
 }
 
 func (s Store) update(ctx context.Context, distro distroLayout, removed []string) error {
