@@ -24,7 +24,7 @@ import (
 	"github.com/google/go-tpm/tpm2/transport"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 )
 
 // baselineMain implements the "bare" subcommand, which does only the unavoidable work of a renewal

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"path"
 
-	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/install/generation"
 	"funlab.casa/omen/internal/testutil/testnet"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/tpmsim"

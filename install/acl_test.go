@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/account"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"strings"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

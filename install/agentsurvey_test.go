@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )

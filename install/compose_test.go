@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/internal/dirscan"
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/install/dirscan"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/account"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/util/safefs"

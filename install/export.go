@@ -9,8 +9,8 @@ import (
 	"fmt"
 	"time"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"syscall"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

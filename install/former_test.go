@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"testing"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -23,9 +23,9 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testtpm"

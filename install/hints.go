@@ -10,9 +10,9 @@ import (
 	"fmt"
 	"strings"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

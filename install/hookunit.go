@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/hookunit"
+	"funlab.casa/omen/internal/system/hookunit"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // A reload command may stop its service, and then fail to start it. The unit would look as if the operator

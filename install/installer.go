@@ -17,9 +17,9 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/livedir"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/install/livedir"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"

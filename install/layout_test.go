@@ -12,10 +12,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/internal/livedir"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/livedir"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

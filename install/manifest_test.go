@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

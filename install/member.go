@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/probe"
 )
 
 // member is an item of a certificate set, together with its resolved profile, service and key

@@ -5,7 +5,7 @@ package install
 import (
 	"path"
 
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/record"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

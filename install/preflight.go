@@ -12,12 +12,12 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/account"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )

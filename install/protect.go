@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/internal/livedir"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/install/livedir"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/sitefile"

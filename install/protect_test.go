@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/sitefile"
 )

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/install/record"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -21,8 +21,8 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/testca"

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/internal/livedir"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/livedir"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

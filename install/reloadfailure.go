@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
 )

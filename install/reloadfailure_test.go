@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/util/safefs"

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )

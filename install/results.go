@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/install/generation"
 )
 
 // Installed describes the current generation of a certificate set.

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/internal/dirlink"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/dirlink"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // rollBack makes the last verified generation current again, restores the settings byte for byte,

@@ -17,8 +17,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )

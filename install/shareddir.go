@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/internal/dirscan"
+	"funlab.casa/omen/internal/install/dirscan"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"funlab.casa/omen/install/internal/livedir"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/install/livedir"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/x509util"

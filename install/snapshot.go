@@ -13,12 +13,12 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/internal/livedir"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/install/livedir"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/x509util"
 )

@@ -6,8 +6,8 @@ import (
 	"context"
 	"fmt"
 
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // A startConflict is a sign that the service of a disabled unit may already run in another way.

@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/util/x509util"
 )
 

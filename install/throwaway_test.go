@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/install/generation"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
 )

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

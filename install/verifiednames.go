@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/util/lists"
 )
 

@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

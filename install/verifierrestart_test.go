@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -8,9 +8,9 @@ import (
 	"errors"
 	"time"
 
-	"funlab.casa/omen/install/fileset"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/install/fileset"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/sysquery"
 	"funlab.casa/omen/internal/util/termsafe"
 )

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/openbao/openbao/sdk/v2/logical"
 
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )

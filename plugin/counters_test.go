@@ -10,9 +10,9 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 // A login whose TPM counters have gone backward is rejected with the rule "clone" and raises an

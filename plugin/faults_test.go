@@ -18,8 +18,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/physical/inmem"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 func sha256Of(s string) [sha256.Size]byte { return sha256.Sum256([]byte(s)) }

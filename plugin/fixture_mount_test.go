@@ -18,8 +18,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/physical/inmem"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 const testAudience = "https://spire.funlab.casa:8200||auth/tpm"

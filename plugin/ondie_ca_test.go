@@ -12,9 +12,9 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 	"funlab.casa/omen/tpmsim"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	hostreport "funlab.casa/omen/attest/report"
+	hostreport "funlab.casa/omen/internal/shared/report"
 )
 
 func TestReportHelpMentionsSizeLimit(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/quarantine"
 )
 
 func (b *backend) pathQuarantine() *framework.Path {

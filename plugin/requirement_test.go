@@ -12,8 +12,8 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/attacker"
 )
 
 // A requirementFixture has attested hosts called web0, web1 and so on, which may be unattested for ten

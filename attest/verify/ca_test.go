@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 // testCA is a certificate authority that signs any template without validating it.

@@ -19,10 +19,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
-	"funlab.casa/omen/attest/verify/provertest"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/tpmsim"
 )

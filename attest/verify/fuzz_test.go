@@ -12,8 +12,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 // wantNilOrRefusal fails the test if err is neither nil nor an *attest.Refusal.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 // FuzzQuote compares parseQuote with go-tpm. For every input that parseQuote accepts, go-tpm must

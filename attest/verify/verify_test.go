@@ -9,8 +9,8 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 )
 
 const audience = "https://spire.funlab.casa:8200||auth/tpm"

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 

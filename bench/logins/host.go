@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/testutil/attacker"
 )
 
 // role is the name of the auth role that the simulated hosts log in with.

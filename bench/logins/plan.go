@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
 	file "funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
@@ -20,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 // reportConnections is the number of connections over which reports are sent.

@@ -20,7 +20,7 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 )
 
 const (

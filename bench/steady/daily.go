@@ -12,8 +12,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 

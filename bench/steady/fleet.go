@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
 	"funlab.casa/omen/internal/host/bao"
 	fleetfile "funlab.casa/omen/internal/operator/fleet"
@@ -17,6 +15,8 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/wait"
 )

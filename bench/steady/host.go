@@ -12,10 +12,10 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/x509util"
 	"funlab.casa/omen/issuer"

@@ -15,9 +15,9 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/bench/load"
+	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 

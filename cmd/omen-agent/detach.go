@@ -11,12 +11,12 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/truststore"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/install/generation"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/system/truststore"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/install/generation"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode"
 
-	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/errhint"

@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/sitefile"
 	"funlab.casa/omen/internal/util/termcolor"

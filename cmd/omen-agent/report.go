@@ -5,9 +5,9 @@ package main
 import (
 	"io"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

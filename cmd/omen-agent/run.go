@@ -12,7 +12,6 @@ import (
 	"sync"
 	"syscall"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/daemon"
 	"funlab.casa/omen/internal/host/keylimecontroller"
@@ -20,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/host/workload"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
 )
 
 type runCommand struct{}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // During a manual renewal, the operator must be able to see which service the command is waiting

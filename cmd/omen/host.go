@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	hostreport "funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/health"
 	"funlab.casa/omen/internal/operator/keylimestatus"
@@ -21,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/observed"
+	hostreport "funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"

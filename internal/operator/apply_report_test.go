@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/rollout"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 )

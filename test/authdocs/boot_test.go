@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"unicode/utf16"
 
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 )
 
 // securityDatabaseGUID is EFI_IMAGE_SECURITY_DATABASE_GUID, the vendor GUID of the variables db and

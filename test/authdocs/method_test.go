@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"slices"
 
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

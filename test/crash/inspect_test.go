@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 )
 
 // The kinds of entry that can exist at the path from which services read their certificates.

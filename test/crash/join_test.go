@@ -12,9 +12,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/pemutil"

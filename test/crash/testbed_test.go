@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 )
 
 // A testbed extends a fixture with a prepared base host, a configuration parser, and reference

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/truststore"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

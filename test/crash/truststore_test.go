@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/keypair"
-	"funlab.casa/omen/install/truststore"
+	"funlab.casa/omen/internal/keypair"
+	"funlab.casa/omen/internal/system/truststore"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/operator/fleet"
 )
 

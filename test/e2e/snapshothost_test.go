@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testnet"

@@ -18,8 +18,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/ekservice"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )

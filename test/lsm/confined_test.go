@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/wait"

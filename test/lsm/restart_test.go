@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
 )

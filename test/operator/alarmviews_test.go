@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/doctor"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"

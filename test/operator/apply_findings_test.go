@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/pemutil"

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 const formerPollerNote = `(?s)tenant still reports on Keylime.*Add an empty table \[host\.tenant\]`

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"
 )

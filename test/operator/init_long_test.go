@@ -17,8 +17,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/listenerca"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 

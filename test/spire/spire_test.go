@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/scenarios"
 	"funlab.casa/omen/internal/testutil/testnet"

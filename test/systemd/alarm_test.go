@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

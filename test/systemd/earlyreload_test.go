@@ -7,7 +7,7 @@ package systemd
 import (
 	"testing"
 
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

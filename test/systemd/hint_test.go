@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/doctor"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
 )

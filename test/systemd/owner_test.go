@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 // pendingReport is the report that a reconcile pass has prepared for the next check-in.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/record"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/testutil/must"

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/record"
+	"funlab.casa/omen/internal/install/record"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

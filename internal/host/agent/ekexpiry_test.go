@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/ekexpiry"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -20,10 +20,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/issuer"

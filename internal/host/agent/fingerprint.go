@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"slices"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 )
 

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"
 )

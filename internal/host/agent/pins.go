@@ -10,14 +10,14 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/generation"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/keylimepins"
 	"funlab.casa/omen/internal/host/statedir"
-	"funlab.casa/omen/internal/keylimeguard"
+	"funlab.casa/omen/internal/install/generation"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

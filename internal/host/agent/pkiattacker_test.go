@@ -16,7 +16,7 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
 	"funlab.casa/omen/internal/testutil/must"

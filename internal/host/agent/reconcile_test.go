@@ -15,10 +15,10 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/util/x509util"

@@ -15,7 +15,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"

@@ -14,8 +14,8 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/matrix"

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/issuer"

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/keypair"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/system/probe"
+	"funlab.casa/omen/internal/system/service"
 )
 
 func TestServiceRule(t *testing.T) {

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/rundir"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/account"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

@@ -13,13 +13,13 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/host/trust"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/issuer"
 )
 

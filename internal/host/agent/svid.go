@@ -11,9 +11,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/account"
 	"funlab.casa/omen/internal/host/workload"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/account"
 )
 
 // WorkloadAPI returns the settings for the SPIFFE Workload API, or nil if the API is disabled. The

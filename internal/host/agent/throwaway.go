@@ -6,9 +6,9 @@ import (
 	"context"
 	"slices"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/x509util"
 )
 

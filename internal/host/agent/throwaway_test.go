@@ -18,11 +18,11 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"

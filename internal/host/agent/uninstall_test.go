@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/record"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/systemtrust"
+	"funlab.casa/omen/internal/install/record"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 )

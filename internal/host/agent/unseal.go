@@ -11,8 +11,8 @@ import (
 
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/issuer"
 )
 

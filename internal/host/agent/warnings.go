@@ -10,8 +10,8 @@ import (
 	"slices"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // SharedCAWarning is the warning for a host on which Keylime's client and server certificates share

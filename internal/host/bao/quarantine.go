@@ -7,7 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"funlab.casa/omen/attest/quarantine"
+	"funlab.casa/omen/internal/shared/quarantine"
 )
 
 const opQuarantine = "quarantine"

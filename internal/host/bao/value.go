@@ -15,7 +15,7 @@ import (
 
 	"github.com/openbao/openbao/api/v2"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lazyregexp"
 )

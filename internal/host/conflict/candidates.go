@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 func alwaysActive() bool { return true }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // StaticToken is the location of a long-lived OpenBao token. It does not include the value of the

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/sleep"
 )
 

@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"time"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/service"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // Sync must reload systemd if agent.toml has changed. It must restart the daemon only if the new

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/conflict"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

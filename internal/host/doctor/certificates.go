@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/termsafe"
 	"funlab.casa/omen/internal/util/x509util"
 )

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // Status is the outcome of a check.

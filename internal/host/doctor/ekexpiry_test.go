@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/verify/provertest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/provertest"
 	"funlab.casa/omen/tpmsim"
 )
 

@@ -9,12 +9,12 @@ import (
 	"sync"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/conflict"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/account"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

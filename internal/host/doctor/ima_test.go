@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )

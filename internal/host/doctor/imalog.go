@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/generation"
+	"funlab.casa/omen/internal/install/generation"
 )
 
 // maxIMALineSize leaves room for entries that hold a certificate or a signature in hex.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/system/service"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 func (h *testHost) localAlarms() []agent.Alarm {

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 )
 

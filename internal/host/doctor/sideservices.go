@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/rundir"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )

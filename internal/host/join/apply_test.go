@@ -9,10 +9,10 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/system/service"
 )
 
 func TestOnlyRestrictedHostWithKeylimeCertificateFinishesLater(t *testing.T) {

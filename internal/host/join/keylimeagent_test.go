@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/settings"

@@ -6,8 +6,8 @@ import (
 	"context"
 	"errors"
 
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/service"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

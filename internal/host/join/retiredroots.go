@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/pemutil"

@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/lists"
 )
 

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"

@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/settings"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )

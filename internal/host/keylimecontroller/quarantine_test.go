@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/quarantine"
 )
 
 // quarantineScenario simulates a verifier and OpenBao. Each character of the verifier and openbao

@@ -14,9 +14,9 @@ import (
 
 	"github.com/coreos/go-systemd/v22/unit"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/keylimeguard"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // Ensure pins the settings of the configured Keylime agent, and of both Keylime agents' usual units, so that

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"funlab.casa/omen/install/account"
+	"funlab.casa/omen/internal/system/account"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"

@@ -8,8 +8,8 @@ import (
 	"os"
 	"syscall"
 
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/account"
+	"funlab.casa/omen/internal/system/service"
 )
 
 // ReloadUnit makes the Redis server in the named systemd unit reload its certificate from dir.

@@ -13,11 +13,11 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/rundir"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"

@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"funlab.casa/omen/install/account"
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/account"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"time"
 
-	"funlab.casa/omen/install/service"
-	"funlab.casa/omen/internal/hookunit"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/hookunit"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"

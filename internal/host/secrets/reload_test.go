@@ -12,10 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"

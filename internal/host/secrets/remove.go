@@ -14,10 +14,10 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 

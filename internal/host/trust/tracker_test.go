@@ -20,9 +20,9 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/keylime"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/statedir"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/testutil/must"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // A companion is a unit or template that agent.toml does not name, but that can read the same key

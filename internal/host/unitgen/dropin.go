@@ -9,8 +9,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/unit"
 
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // A dropIn is one generated file. Its name is relative to the generator's output directory.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/unitfile"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // EarlyUnit is a unit that reads certificates but starts before the agent, for example because it

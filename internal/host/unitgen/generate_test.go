@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
 )

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"regexp"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // maxUnitNameLength is the maximum length of a unit name in bytes (systemd's UNIT_NAME_MAX).

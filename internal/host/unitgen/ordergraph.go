@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // An orderGraph is the start order of a host's units, as derived from their unit files.

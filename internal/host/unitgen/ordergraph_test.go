@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

@@ -5,9 +5,9 @@ package unitgen
 import (
 	"slices"
 
-	"funlab.casa/omen/install/keylime"
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/system/unitfile"
 )
 
 // awaitRegistrarDropIn makes the push agent fail to start while its registrar is down, so that

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/unitfile"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

@@ -8,12 +8,12 @@ import (
 	"sync"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/quarantine"
 )
 
 // Quarantine plans to block the logins of hosts, and then to invalidate the tokens that they

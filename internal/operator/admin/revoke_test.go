@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func TestUnstoredCertificateIsListedUnlessExpired(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"

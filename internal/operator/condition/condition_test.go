@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/pkirole"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func TestIsLifetimeOutdated(t *testing.T) {

@@ -5,10 +5,10 @@ package condition
 import (
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/x509util"
 )
 

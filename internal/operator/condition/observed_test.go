@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func TestCertificateStateComesFromItsOwnEntry(t *testing.T) {

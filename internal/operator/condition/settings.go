@@ -5,7 +5,7 @@ package condition
 import (
 	"cmp"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/lists"
 )

@@ -5,9 +5,9 @@ package health
 import (
 	"slices"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 // checkAlarms turns the alarms that the host has reported into findings, including kinds that omen does not know.

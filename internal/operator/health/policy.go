@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/operator/snapshot"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 // combinePolicies sets host.policy for each joined host, by combining the host's own policy with the

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/audit"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/jobs"
@@ -22,6 +21,7 @@ import (
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func describe(r *Report) (lines []string) {

@@ -5,11 +5,11 @@ package inventory
 import (
 	"slices"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/lists"
 )
 

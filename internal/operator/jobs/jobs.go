@@ -9,7 +9,7 @@ import (
 	"context"
 	"os"
 
-	"funlab.casa/omen/install/service"
+	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/safefs"
 )
 

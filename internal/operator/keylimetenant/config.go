@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/sysquery"
 	"funlab.casa/omen/tss2"

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/install/keylime/keylimeapi"
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/util/lists"
 )
 

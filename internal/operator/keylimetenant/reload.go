@@ -8,7 +8,7 @@ import (
 	"maps"
 	"time"
 
-	"funlab.casa/omen/install/keylime/keylimeapi"
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"funlab.casa/omen/install/keylime/keylimeapi"
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 )
 
 func TestAwaitReloadWaitsForQuotesThatMayUseOldPolicy(t *testing.T) {

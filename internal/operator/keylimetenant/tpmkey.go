@@ -7,7 +7,7 @@ import (
 	"crypto"
 	"crypto/tls"
 
-	"funlab.casa/omen/install/keypair"
+	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/tpm"
 	"funlab.casa/omen/issuer"
 )

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest/quarantine"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/quarantine"
 	"funlab.casa/omen/internal/util/lists"
 )
 

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/issuer"
 )

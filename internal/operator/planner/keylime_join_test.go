@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func TestKeylimeSettingsRemoval(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/lists"
 )

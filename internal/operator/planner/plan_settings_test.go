@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"funlab.casa/omen/attest/bootpolicy"
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/shared/settings"
 	"funlab.casa/omen/internal/util/lists"
 )

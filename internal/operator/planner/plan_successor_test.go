@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func TestPlanForFailedServicesAndMovedNames(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install/service"
 	"funlab.casa/omen/internal/host/daemon"
+	"funlab.casa/omen/internal/system/service"
 )
 
 func TestWatcherNamesWhatAgentWaitsFor(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/x509util"
 )

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lazyregexp"

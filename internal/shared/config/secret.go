@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"funlab.casa/omen/attest/report"
 	"funlab.casa/omen/internal/shared/program"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 // SecretsDir contains one subdirectory per secret, which holds one file per key of the secret.

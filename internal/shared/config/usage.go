@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/program"
 )
 

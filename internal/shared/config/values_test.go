@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/system/probe"
 )
 
 // TestLoadNormalizesValues checks that alternative spellings of a value are accepted and converted

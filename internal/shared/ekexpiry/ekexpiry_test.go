@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

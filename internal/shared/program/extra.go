@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"funlab.casa/omen/attest/report"
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/errhint"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"funlab.casa/omen/install/keylime"
+	"funlab.casa/omen/internal/keylime"
 )
 
 // The possible values of Certificate.Usage.

@@ -5,7 +5,7 @@ package settings
 import (
 	"maps"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 // maxReportedKeys keeps the lists of edited and unlisted keys below the size limit of a report.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/tomledit"
 )

@@ -17,8 +17,8 @@ import (
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
-	"funlab.casa/omen/attest/attacker"
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 )
 

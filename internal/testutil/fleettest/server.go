@@ -10,7 +10,7 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/attest/attacker"
+	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/testenv"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/install/probe"
+	"funlab.casa/omen/internal/system/probe"
 )
 
 // Install delivers items, and returns the delivery's error.

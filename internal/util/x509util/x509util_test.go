@@ -6,7 +6,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"funlab.casa/omen/attest/report"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 func TestSubtractKeepsItsInput(t *testing.T) {
