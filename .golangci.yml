@@ -30,7 +30,7 @@ linters:
         - (io.ReadCloser).Close
         - golang.org/x/sys/unix.Close
         - (*funlab.casa/omen/internal/util/safefs.Dir).Close
-        - (*funlab.casa/omen/install/internal/livedir.Dir).Close
+        - (*funlab.casa/omen/internal/install/livedir.Dir).Close
         - fmt.Fprintf
         - fmt.Fprintln
     funlen:

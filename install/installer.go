@@ -50,7 +50,7 @@ type Installer struct {
 
 	// Attestation holds the addresses and the mode for Keylime's components. If it is zero, they
 	// keep their own settings.
-	Attestation keylime.Attestation
+	Attestation KeylimeAttestation
 	// StartAttestation starts the services that Attestation covers, even if they were stopped.
 	StartAttestation bool
 

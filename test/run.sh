@@ -20,7 +20,7 @@ module=$(go list -m)
 # packages lists the slowest packages first, so that a run does not end with a single package.
 packages() {
 	go list ./test/{settings,e2e,operator} ./install ./internal/operator ./internal/host/{agent,doctor,join} ./cmd/... \
-		./test/{takeover,compat,breakage,crash} ./plugin ./attest/attacker ./... |
+		./test/{takeover,compat,breakage,crash} ./plugin ./internal/testutil/attacker ./... |
 		grep -vxFf <(sed "s|^|$module/|" test/whole.txt)
 }
 

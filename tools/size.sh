@@ -18,5 +18,5 @@ go tool covdata textfmt -i "$OMEN_BIN/covdata" -o "$OMEN_BIN/profile"
 files=$(awk -F '[: ]' '$4 > 0 { sub("funlab.casa/omen/", "", $1); ran[$1] += $3 } END { for (file in ran) print file, ran[file] }' "$OMEN_BIN/profile" | sort)
 lines=$(go list -deps -f '{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}' ./cmd/... | xargs -d '\n' cat | wc -l)
 echo "$files"
-echo "one renewal: $(wc -l <<<"$files") files, $(grep -cE '^(install|internal/host/agent)/' <<<"$files") of them in install and internal/host/agent"
+echo "one renewal: $(wc -l <<<"$files") files, $(grep -cE '^(install|internal/(install|system|keylime|keypair|host/agent))/' <<<"$files") of them in the installer and internal/host/agent"
 echo "product: $lines lines"

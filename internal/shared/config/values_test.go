@@ -38,7 +38,7 @@ func TestLoadNormalizesValues(t *testing.T) {
 }
 
 // TestProbeSchemesAreAccepted checks that the probe setting accepts the protocol prefixes of
-// package install/probe.
+// package internal/system/probe.
 func TestProbeSchemesAreAccepted(t *testing.T) {
 	for _, scheme := range []string{probe.Proxy, probe.Postgres, probe.SMTP, probe.MySQL} {
 		c, err := loadText(t, baseConfig+strings.Replace(webTable, `"127.0.0.1:443"`, `"`+scheme+`[::1]:443"`, 1))

@@ -8,5 +8,5 @@
 // Any valid name can be a program. A profile defines where the program's files are and how to
 // reload it. Built-in profiles are embedded from the data directory, and custom profiles are stored
 // on the hosts that use them. A server can modify neither kind. The profiles of Keylime's
-// components are in package install/keylime.
+// components are in package internal/keylime.
 package program
