@@ -13,22 +13,24 @@ import (
 
 const day = 24 * time.Hour
 
-// The numbers are short enough that a duration cannot overflow.
 var (
-	daysPattern  = regexp.MustCompile(`^([0-9]{1,5}) ?(?:d|days?)$`)
-	weeksPattern = regexp.MustCompile(`^([0-9]{1,4}) ?(?:w|weeks?)$`)
+	daysPattern  = regexp.MustCompile(`^([0-9]+) ?(?:d|days?)$`)
+	weeksPattern = regexp.MustCompile(`^([0-9]+) ?(?:w|weeks?)$`)
 )
 
 // Parse parses a number of days or weeks, such as "30d", "30 days" or "2w", or a duration in Go's
-// syntax. The latter may have spaces and systemd's longer unit names, as in "1h 30min".
+// syntax. The latter may have spaces and systemd's longer unit names, as in "1h 30min". Parse
+// accepts at most 65535 days or 255 weeks, so the result cannot overflow.
 func Parse(text string) (time.Duration, error) {
 	if match := daysPattern.FindStringSubmatch(text); match != nil {
-		days, err := strconv.Atoi(match[1])
-		return time.Duration(days) * day, err
+		if days, err := strconv.ParseUint(match[1], 10, 16); err == nil {
+			return time.Duration(days) * day, nil
+		}
 	}
 	if match := weeksPattern.FindStringSubmatch(text); match != nil {
-		weeks, err := strconv.Atoi(match[1])
-		return time.Duration(weeks) * 7 * day, err
+		if weeks, err := strconv.ParseUint(match[1], 10, 8); err == nil {
+			return time.Duration(weeks) * 7 * day, nil
+		}
 	}
 	d, err := time.ParseDuration(strings.NewReplacer("hours", "h", "hour", "h", "minutes", "m", "minute", "m", "min", "m", " ", "").Replace(text))
 	if err != nil {
