@@ -72,7 +72,7 @@ func TestUpgradeOfUsedSite(t *testing.T) {
 	s.web4.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
 	s.node.measureInstalled("/usr/bin/omen-agent")
 	follow("docs/upgrade.md#upgrade-omen", "4. Check the result")
-	s.expect(1, "omen hosts --wide | grep -F "+oldVersion)
+	s.waitForSuccess("omen hosts --wide >hosts && ! grep -F " + oldVersion + " hosts")
 	s.wantInService()
 
 	hookRuns := s.web3.mustRun("wc -l </var/log/renewals.log")
@@ -113,7 +113,7 @@ func newUsedSite(t *testing.T) *usedSite {
 	s.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/retry.conf", agentRetryDropIn)
 	s.web3 = startWebHost(t, tools, "web3", public)
 	s.web3.WriteFile("/usr/local/bin/after-renewal", usedHook)
-	s.web3.mustRun("chmod +x /usr/local/bin/after-renewal")
+	s.web3.mustRun("chmod +x /usr/local/bin/after-renewal && touch /var/log/renewals.log")
 	s.web4 = newHost(t, tools, "web4", old)
 	s.web4.boot()
 	for _, h := range []*debianHost{s.debianHost, s.web3, s.web4} {
