@@ -65,5 +65,8 @@ func (r *run) gainBeforeLoginKey() {
 	r.apply(cutOff)
 	r.addSites(gains)
 	r.wantOutput(r.apply(gains), "logins now need the login key")
+	// The observer has just tried a login without that key, of which "omen status" warns until the key is replaced.
+	r.must(r.hosts[0].Shell, "rm /etc/omen-agent/login.key")
+	r.must(r.Operator, "omen apply --yes "+r.hosts[0].Name)
 	r.converge(original)
 }
