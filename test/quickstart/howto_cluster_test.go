@@ -56,8 +56,9 @@ func TestClusterRestorePage(t *testing.T) {
 	}
 	// Without this route, a renewal through the active node could hide a stale standby.
 	f.web3.mustRun("ip route add unreachable " + hostAddress("bao"))
-	f.web3.mustRun("omen-agent renew")
-	f.web3.mustRun("ip route del unreachable " + hostAddress("bao"))
+	// The daemon may still be retrying a login, for which it locks the software TPM.
+	f.web3.mustRun("systemctl stop omen-agent && omen-agent renew")
+	f.web3.mustRun("ip route del unreachable " + hostAddress("bao") + " && systemctl start omen-agent")
 	f.run(t, page{path: "docs/outages.md#3-bring-the-hosts-up-to-date"})
 	wantServed(t, f.bao.mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
