@@ -164,6 +164,7 @@ useradd --system --uid 772 --no-user-group dbus-knows-this-id
 podman volume create keylime-agent
 data=$(podman volume inspect --format '{{.Mountpoint}}' keylime-agent)
 install -m 0644 cacert.crt /srv/agent/
+touch $data/in-use # Podman gives an empty volume to root
 chown -R 772:771 $data
 podman run --detach --read-only --name keylime-agent --network host --tmpfs /var/lib/keylime/secure:rw,size=1m,mode=0700 \
 	--volume keylime-agent:/var/lib/keylime --volume /srv/agent/agent.conf.d:/etc/keylime/agent.conf.d:ro \
