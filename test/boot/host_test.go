@@ -72,6 +72,21 @@ func (h *testHost) provision(archive string) {
 	must.OK(h.T, h.container.RootFS().Provision(h.Context, tools, auth))
 }
 
+// reinstall replaces the container with one from archive. The host keeps its TPM but loses its login
+// key. Turning the key off and on again makes OpenBao record the new one at the next login.
+func (h *testHost) reinstall(archive string) {
+	h.T.Helper()
+	must.OK(h.T, h.container.Remove())
+	admin, err := h.Env.Network.Bao.AdminClient(h.Context)
+	must.OK(h.T, err)
+	loginKey := "auth/tpm/host/" + h.Env.Auth.Name + "/login-key"
+	_, err = admin.Logical().DeleteWithContext(h.Context, loginKey)
+	must.OK(h.T, err)
+	_, err = admin.Logical().WriteWithContext(h.Context, loginKey+"/default", nil)
+	must.OK(h.T, err)
+	h.provision(archive)
+}
+
 // writeKeylimeConfig writes an agent.toml that consists of prefix and the configuration for
 // h.certs.
 func (h *testHost) writeKeylimeConfig(prefix string) {

@@ -107,8 +107,7 @@ func TestProfileDeployments(t *testing.T) {
 			h.bootForProfiles()
 			for _, row := range rows {
 				if archive := archiveFor(release, row.profile); archive != h.container.Archive {
-					must.OK(h.T, h.container.Remove())
-					h.provision(archive)
+					h.reinstall(archive)
 					h.bootForProfiles()
 				}
 				for _, d := range row.deployments {
@@ -157,12 +156,12 @@ func (h *testHost) bootForProfiles() {
 }
 
 // resetMachine stops the agent and all of a program's units, deletes the profile's certificates,
-// and restores /etc.
+// and restores /etc. The host keeps its login key.
 func (h *testHost) resetMachine(profile, unit string) {
 	h.T.Helper()
 	h.runScript(`systemctl stop omen-agent.service "$2.s*" "$2@*"; systemctl reset-failed
 		rm -rf "/var/lib/omen-agent/$1" /run/omen-agent/*
-		find /etc | sort | comm -13 /root/etc.list - | xargs -r -d '\n' rm -rf
+		find /etc | sort | comm -13 /root/etc.list - | grep -vx /etc/omen-agent/login.key | xargs -r -d '\n' rm -rf
 		tar -C / -xf /root/etc.tar`, profile, unitStem(unit))
 }
 

@@ -38,8 +38,7 @@ func TestCertificateLifecycleOnDebianReleases(t *testing.T) {
 			must.OK(h.T, h.Env.Network.Bao.AllowPrograms(ctx, h.Env.Auth.Name,
 				testnet.ProgramRole{Name: "nginx", DNS: []string{"web.funlab.casa"}}, testnet.ProgramRole{Name: "postgresql", DNS: []string{"db.funlab.casa"}}))
 		} else {
-			must.OK(h.T, h.container.Remove())
-			h.provision(release.archive)
+			h.reinstall(release.archive)
 		}
 		t.Run(release.name, func(inner *testing.T) {
 			h.T = inner
