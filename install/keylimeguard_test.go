@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 )
@@ -34,6 +35,50 @@ func TestStartCommandOfAgentGetsPins(t *testing.T) {
 	}
 	if _, uid := h.modeAndOwner(keylimeLiveDir + "/agent.key"); uid != serviceUID {
 		t.Errorf("the key belongs to %d", uid)
+	}
+}
+
+const pinFile = "var/lib/omen-agent/keylime/" + keylimeguard.CommandFileName
+
+func TestRenewalReplacesDamagedPins(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	want := h.read(pinFile)
+	for name, content := range map[string]string{pinFile: "garbage", pinFile + "/inner": "", pinFile + ".new/inner": ""} {
+		must.OK(t, os.Remove(h.path(pinFile)))
+		h.write(name, content, 0o644)
+		must.OK(t, h.renew(h.agentItem("0.2.9")))
+		if got := h.read(pinFile); got != want {
+			t.Errorf("after damage to %s, the pins are %q", name, got)
+		}
+	}
+}
+
+func TestDamagedPinsDoNotLetAgentStayRoot(t *testing.T) {
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	h.keepAgentRoot()
+	h.write(pinFile, "", 0o644)
+	before := h.pid("keylime_agent")
+	d := h.deliver(Order{Installer: h.installer, Items: []Item{h.agentItem("0.2.9")}})
+	if h.pid("keylime_agent") != before || len(d.Doubts) != 1 || !strings.Contains(d.Doubts[0].Reason, userDropIn) {
+		t.Errorf("restarted %v, unverified %v, error %v", d.Services, d.Doubts, d.Err)
+	}
+}
+
+func TestUnreadablePinsStay(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	h := newTestHost(t)
+	must.OK(t, h.renew(h.agentItem("0.2.9")))
+	h.keepAgentRoot() // so that the pins cannot be written again
+	want := h.read(pinFile)
+	restore := nstest.FailReads(t, h.path(pinFile))
+	checkEIO(t, "renewal", h.renew(h.agentItem("0.2.9")))
+	restore()
+	if got := h.read(pinFile); got != want {
+		t.Errorf("got %q", got)
 	}
 }
 
