@@ -6,9 +6,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
-	"go/build"
 	"net"
-	"slices"
 	"testing"
 )
 
@@ -77,10 +75,6 @@ func TestVerifyRejectsUnexpectedSANEncodings(t *testing.T) {
 		return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, IsCompound: compound, Bytes: value}
 	}
 	ipv4Mapped := append(append(make([]byte, 10), 0xff, 0xff), 10, 10, 2, 62)
-	ipv4MappedRule := RuleName
-	if slices.Contains(build.Default.ReleaseTags, "go1.27") {
-		ipv4MappedRule = RuleSyntax // crypto/x509 refuses the address, before Verify compares the names
-	}
 	runRejectionCases(t, []rejectionCase{
 		{"other name", RuleName, withExtraSANs(t, entry(0, true, 6, 1, 42, 0xa0, 3, 12, 1, 'x'))},
 		{"X.400 address", RuleName, withExtraSANs(t, entry(3, true, 0x30, 0))},
@@ -90,7 +84,7 @@ func TestVerifyRejectsUnexpectedSANEncodings(t *testing.T) {
 		{"unknown kind", RuleName, withExtraSANs(t, entry(9, false, 42))},
 		{"not context-specific", RuleName, withExtraSANs(t, asn1.RawValue{Tag: asn1.TagUTF8String, Bytes: []byte("x")})},
 		{"constructed DNS name", RuleName, withExtraSANs(t, entry(tagDNS, true, 22, 1, 'x'))},
-		{"IPv4 as IPv6", ipv4MappedRule, withExtraSANs(t, entry(tagIP, false, ipv4Mapped...))},
+		{"IPv4 as IPv6", RuleSyntax, withExtraSANs(t, entry(tagIP, false, ipv4Mapped...))}, // crypto/x509 refuses it
 		{"DNS name with NUL", RuleName, withExtraSANs(t, entry(tagDNS, false, append([]byte("localhost\x00"), '.', 'x')...))},
 		{"no extension", RuleName, mutateLeaf(func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = nil, nil })},
 	})

@@ -26,7 +26,7 @@ jobs:
     # reap orphans, and temporary directories that are not on an overlay.
     container: &debian
       # The image sets GOTOOLCHAIN=local, so keep its version equal to the toolchain line of go.mod.
-      image: golang:1.26.12-bookworm
+      image: golang:1.27.5-bookworm
       options: --privileged --init --shm-size 4g --volume /tmp --volume /var/tmp
     steps:
       - &checkout
@@ -38,15 +38,9 @@ jobs:
       - run: make lint
 
   test:
-    strategy:
-      fail-fast: false
-      matrix:
-        go: [go1.26.12, go1.27.3]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container: *debian
-    env:
-      GOTOOLCHAIN: ${{ matrix.go }}
     steps:
       - *checkout
       - run: make test

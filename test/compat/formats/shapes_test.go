@@ -138,8 +138,7 @@ func opaqueName(t types.Type) string {
 	}
 	if !inModule(named.Obj().Pkg()) {
 		name := types.TypeString(named, (*types.Package).Name)
-		// Both types hold any JSON value. Since Go 1.27, the first is an alias of the second.
-		if name == "json.RawMessage" || name == "jsontext.Value" {
+		if name == "jsontext.Value" { // also known as json.RawMessage
 			return "any"
 		}
 		return name
