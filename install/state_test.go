@@ -25,7 +25,7 @@ func TestState(t *testing.T) {
 	s, err := h.installer.State(items)
 	must.OK(t, d.Err, err)
 	want := &State{
-		Installed: Installed{Generation: 1, Certificates: d.Certificates},
+		Generation: 1, Certificates: d.Certificates,
 		Inspected: []Inspected{{Certificate: d.Certificates[0], DNSNames: []string{"web.test"}, Addresses: []string{"127.0.0.1"}}},
 	}
 	if chain := s.Inspected[0].Presented; len(chain) != 2 || len(s.Roots) != 1 || chain[1].CheckSignatureFrom(s.Roots[0]) != nil {

@@ -237,8 +237,7 @@ func buildChain(leaf *x509.Certificate, replyCAs, anchors []*x509.Certificate,
 // chainError converts an error from crypto/x509 to a VerificationError with the matching rule. If
 // the reply contained a root that is not pinned, unpinnedRoot is that root; otherwise it is nil.
 func chainError(leaf *x509.Certificate, anchors []*x509.Certificate, unpinnedRoot *x509.Certificate, err error) error {
-	var invalidErr x509.CertificateInvalidError
-	if errors.As(err, &invalidErr) {
+	if invalidErr, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
 		switch invalidErr.Reason {
 		case x509.Expired:
 			if !invalidErr.Cert.Equal(leaf) {

@@ -67,8 +67,7 @@ func decodeInventoryJSON(text string, target any) error {
 	decoder.UseNumber()
 	if err := decoder.Decode(target); err != nil {
 		offset := decoder.InputOffset()
-		var syntaxErr *json.SyntaxError
-		if errors.As(err, &syntaxErr) {
+		if syntaxErr, ok := errors.AsType[*json.SyntaxError](err); ok {
 			offset = syntaxErr.Offset
 		}
 		return userErrorf("hosts is not a JSON array of objects: line %d: %v", 1+strings.Count(text[:min(int(offset), len(text))], "\n"), err)

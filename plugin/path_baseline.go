@@ -123,7 +123,7 @@ func (b *backend) updateBaseline(
 			return err
 		}
 		if bl == nil {
-			bl = &baseline{Baseline: bootpolicy.Baseline{Keys: map[string][]string{}}}
+			bl = &baseline{Keys: map[string][]string{}}
 		}
 		if err := update(s, bl); err != nil {
 			return err

@@ -32,7 +32,7 @@ func TestLargestKeylimePagesFitLimitOfAgent(t *testing.T) {
 		update.Status.TPMPolicy = policy
 		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
 	}
-	machine := keylimestate.Machine{Agent: keylimestate.Agent{UUID: "u", TPMPolicy: policy}}
+	machine := keylimestate.Machine{UUID: "u", TPMPolicy: policy}
 	machines := keylimestate.MaxReportSize / len(must.Get(json.Marshal(machine))(t))
 	f.reportKeylime(t, keylimestate.Report{Poll: &keylimestate.Poll{Interval: 60}, Unknown: slices.Repeat([]keylimestate.Machine{machine}, machines)})
 

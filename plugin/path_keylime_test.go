@@ -123,9 +123,9 @@ func TestKeylimePollGoesStale(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	now := setUpControllerFleet(t, f)
 	machines := []keylimestate.Machine{
-		{Agent: keylimestate.Agent{UUID: "known"}, TPMID: attest.TPMID(fakeTPMID(2))},
-		{Agent: keylimestate.Agent{UUID: "stranger"}, TPMID: attest.TPMID(fakeTPMID(9))},
-		{Agent: keylimestate.Agent{UUID: "odd-key"}},
+		{UUID: "known", TPMID: attest.TPMID(fakeTPMID(2))},
+		{UUID: "stranger", TPMID: attest.TPMID(fakeTPMID(9))},
+		{UUID: "odd-key"},
 	}
 	if discovered := f.reportKeylime(t, keylimestate.Report{Poll: &keylimestate.Poll{Interval: 60, By: "forged"}, Unknown: machines}); discovered != 1 {
 		t.Errorf("discovered %v hosts", discovered)

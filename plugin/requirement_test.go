@@ -153,11 +153,11 @@ func TestOnlyAttestationOrOperatorLiftsRestriction(t *testing.T) {
 		"reboot":            {status(keylimestate.Status{State: keylimestate.Pending, Cause: keylimestate.CausePowerLoss}), false},
 		"stalled":           {status(keylimestate.Status{State: keylimestate.Unreachable, Cause: keylimestate.CauseStalled}), false},
 		"second UUID":       {status(keylimestate.Status{State: keylimestate.Duplicate}), false},
-		"no programs":       {status(keylimestate.Status{State: keylimestate.Attested, Findings: keylimestate.Findings{IMA: keylimestate.IMANoPrograms}}), false},
+		"no programs":       {status(keylimestate.Status{State: keylimestate.Attested, IMA: keylimestate.IMANoPrograms}), false},
 		"evades settings":   {status(keylimestate.Status{State: keylimestate.Attested, Cause: keylimestate.CauseUnreachable}), false},
-		"unregistered":      {status(keylimestate.Status{State: keylimestate.Attested, Findings: keylimestate.Findings{Unregistered: true}}), false},
+		"unregistered":      {status(keylimestate.Status{State: keylimestate.Attested, Unregistered: true}), false},
 		"pass after a violation": {func(f *requirementFixture) {
-			f.setStatus(0, keylimestate.Status{State: keylimestate.Failing, Findings: keylimestate.Findings{Violation: true}})
+			f.setStatus(0, keylimestate.Status{State: keylimestate.Failing, Violation: true})
 			f.setState(keylimestate.Attested, 0)
 		}, false},
 	} {

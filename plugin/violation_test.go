@@ -23,7 +23,7 @@ var violationSteps = map[string]func(*testing.T, *fleetFixture){
 	"added":              func(t *testing.T, f *fleetFixture) { f.reportH2(t, keylimestate.Pending, false, true) },
 	"added-and-violates": func(t *testing.T, f *fleetFixture) { f.reportH2(t, keylimestate.Failing, true, true) },
 	"discovered": func(t *testing.T, f *fleetFixture) {
-		machine := keylimestate.Machine{Agent: keylimestate.Agent{UUID: "a2"}, TPMID: newKeylimeUpdate(2, true, "").Binding.TPMID}
+		machine := keylimestate.Machine{UUID: "a2", TPMID: newKeylimeUpdate(2, true, "").Binding.TPMID}
 		f.reportKeylime(t, keylimestate.Report{Poll: &keylimestate.Poll{Interval: 60}, Unknown: []keylimestate.Machine{machine}})
 	},
 	"old-record": func(t *testing.T, f *fleetFixture) {

@@ -78,8 +78,7 @@ func ObserveIgnoringLog(selection attest.Selection, values [][]byte, pcrDigest [
 	if err != nil {
 		return nil, err
 	}
-	var refusal *attest.Refusal
-	if errors.As(logErr, &refusal) {
+	if refusal, ok := errors.AsType[*attest.Refusal](logErr); ok {
 		s.SecureBootReason = "event log: " + refusal.Detail
 	}
 	return s, nil

@@ -80,8 +80,7 @@ func Example() {
 
 	// A server with a different audience rejects the same proof.
 	_, err = verify.Login(request, state, []string{"https://other.example.test:8200||auth/tpm"})
-	var refusal *attest.Refusal
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
 		fmt.Println(refusal.Public())
 	}
 

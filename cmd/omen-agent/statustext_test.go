@@ -34,8 +34,8 @@ const testSerial = "3a:5f:10:b2:77:de:04:91:cc:68:2b:e0:99:14:af:53:7d:c1:08:ee"
 
 func newTestCertificate(name, service string, until time.Time) agent.Certificate {
 	return agent.Certificate{
-		Certificate: install.Certificate{Name: name, CommonName: name + ".keylime.funlab.casa", Serial: testSerial, NotBefore: until.Add(-24 * time.Hour), NotAfter: until},
-		Key:         agent.KeyStatus{Mode: "sealed", Configured: "sealed", Policy: &agent.KeyPolicy{Bank: "sha256", PCRs: []int{7}}}, Profile: "keylime-" + name, Service: service,
+		Name: name, CommonName: name + ".keylime.funlab.casa", Serial: testSerial, NotBefore: until.Add(-24 * time.Hour), NotAfter: until,
+		Key: agent.KeyStatus{Mode: "sealed", Configured: "sealed", Policy: &agent.KeyPolicy{Bank: "sha256", PCRs: []int{7}}}, Profile: "keylime-" + name, Service: service,
 		RenewAt: until.Add(-8 * time.Hour),
 	}
 }
@@ -43,8 +43,8 @@ func newTestCertificate(name, service string, until time.Time) agent.Certificate
 // sampleStatuses returns the statuses of a healthy host, a host with many problems, a host with
 // nothing installed, and a host with a slow reload. The keys name the golden files.
 func sampleStatuses() map[string]*agent.Status {
-	healthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
-		Clock: &agent.Clock{Offset: time.Second, At: noon}}, NextRenewal: noon.Add(14 * time.Hour)}
+	healthy := &agent.Status{Host: "spire", LastSuccess: noon.Add(-2 * time.Hour), LastAttempt: noon.Add(-2 * time.Hour),
+		Clock: &agent.Clock{Offset: time.Second, At: noon}, NextRenewal: noon.Add(14 * time.Hour)}
 	root := trust.Authority{Name: "Book of Omens Root CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(9, 0, 0)}
 	issuingCA := trust.Authority{Name: "Book of Omens Intermediate CA", NotBefore: noon.AddDate(-1, 0, 0), NotAfter: noon.AddDate(4, 0, 0)}
 	healthy.Authorities = map[string][]trust.Authority{"verifier": {issuingCA, root}, "tenant": {issuingCA, root}}
@@ -53,10 +53,10 @@ func sampleStatuses() map[string]*agent.Status {
 		newTestCertificate("verifier", "keylime_verifier.service", noon.Add(22*time.Hour)), newTestCertificate("tenant", "/usr/bin/keylime_tenant", noon.Add(22*time.Hour)),
 	}
 
-	unhealthy := &agent.Status{Record: agent.Record{Host: "spire", LastSuccess: noon.Add(-22 * time.Hour), LastAttempt: noon.Add(-10 * time.Minute),
+	unhealthy := &agent.Status{Host: "spire", LastSuccess: noon.Add(-22 * time.Hour), LastAttempt: noon.Add(-10 * time.Minute),
 		Clock: &agent.Clock{Offset: -3 * time.Minute, At: noon.Add(-10 * time.Minute)},
 		Failure: &agent.Failure{Step: agent.StepLogin, Rule: "boot-policy", Message: "login: https://spire.funlab.casa:8200: refused: boot-policy (HTTP 403)\x1b[2J",
-			Hint: "this machine booted into a state that OpenBao does not accept; an operator sees what moved with bao read auth/tpm/verdict/<host>"}},
+			Hint: "this machine booted into a state that OpenBao does not accept; an operator sees what moved with bao read auth/tpm/verdict/<host>"},
 		CooldownUntil: noon.Add(40 * time.Minute), Interrupted: true, Level: alarm.Critical,
 		Warnings: []string{"whoever holds a client certificate of the CA that Keylime's servers have theirs from is an administrator of Keylime"},
 		Alarms: []agent.Alarm{{Kind: agent.AlarmExpiry, Level: alarm.Critical, Certificate: "verifier", Reason: "2h00m of 24h00m left"},
@@ -66,11 +66,11 @@ func sampleStatuses() map[string]*agent.Status {
 	unhealthy.Generation = 11
 	unhealthy.Certificates = []agent.Certificate{newTestCertificate("verifier", "keylime_verifier.service", noon.Add(2*time.Hour))}
 	unhealthy.Certificates[0].Key.NotUnsealed = true
-	unhealthy.Certificates = append(unhealthy.Certificates, agent.Certificate{Certificate: install.Certificate{Name: "web"}, Service: "nginx.service"})
+	unhealthy.Certificates = append(unhealthy.Certificates, agent.Certificate{Name: "web", Service: "nginx.service"})
 
 	freshHost := &agent.Status{Level: alarm.Warning, Alarms: []agent.Alarm{{Kind: agent.AlarmMissing, Level: alarm.Warning, Certificate: "tenant", Reason: "not installed"}}}
 	freshHost.Generation = -1
-	freshHost.Certificates = []agent.Certificate{{Certificate: install.Certificate{Name: "tenant"}, Service: "/usr/bin/keylime_tenant"}}
+	freshHost.Certificates = []agent.Certificate{{Name: "tenant", Service: "/usr/bin/keylime_tenant"}}
 
 	reloading := &agent.Status{NextRenewal: noon.Add(time.Hour)}
 	slowReload := install.Reloading{Command: "/usr/local/bin/restart-stack", Since: noon.Add(-12 * time.Minute)}
@@ -104,7 +104,7 @@ func TestStatusOutputMatchesGolden(t *testing.T) {
 }
 
 func TestStatusPutsRestrictionFirstWithOneHint(t *testing.T) {
-	s := &agent.Status{Record: agent.Record{Restriction: "given-up", Failure: &agent.Failure{Hint: agent.RestrictionHint, Restricted: true}}}
+	s := &agent.Status{Restriction: "given-up", Failure: &agent.Failure{Hint: agent.RestrictionHint, Restricted: true}}
 	s.AddAlarm(agent.Alarm{Kind: agent.AlarmExpiry, Level: alarm.Critical, Reason: "consequence"})
 	s.AddAlarm(agent.Alarm{Kind: agent.AlarmRestriction, Level: alarm.Warning, Reason: "cause"})
 	expired := newTestCertificate("web", "web.service", noon.Add(-time.Hour))

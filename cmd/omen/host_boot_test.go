@@ -26,7 +26,7 @@ func TestHostExplainsOutdatedRecord(t *testing.T) {
 		b := &openbao.BootVerdict{Role: "omen", Signed: new(signedboot.Facts), SignedOutdated: true}
 		tc.change(b)
 		var out strings.Builder
-		printBootVerdict(rowWriter{&out}, &snapshot.Host{Host: openbao.Host{Name: "web"}}, b, time.Now())
+		printBootVerdict(rowWriter{&out}, &snapshot.Host{Name: "web"}, b, time.Now())
 		if got := out.String(); !strings.Contains(got, tc.want) || strings.Contains(got, tc.unwanted) {
 			t.Errorf("%s: got\n%s", name, got)
 		}

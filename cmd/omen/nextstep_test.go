@@ -8,7 +8,6 @@ import (
 
 	"funlab.casa/omen/attest/bootpolicy"
 	"funlab.casa/omen/internal/operator/health"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
@@ -44,7 +43,7 @@ func TestPackageIsNotTakenForHost(t *testing.T) {
 
 func TestBaselineMismatchIsListedBelowTable(t *testing.T) {
 	for check, want := range map[bootpolicy.Check]string{bootpolicy.PCRValues: "boot: allowed (PCRs match no baseline)", bootpolicy.SecureBoot: ""} {
-		h := &snapshot.Host{Host: openbao.Host{WouldRefuse: []string{string(check)}}}
+		h := &snapshot.Host{WouldRefuse: []string{string(check)}}
 		if got := strings.Join(attentionLines(h), "\n"); got != want {
 			t.Errorf("%s: got %q", check, got)
 		}

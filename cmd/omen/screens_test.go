@@ -28,10 +28,8 @@ import (
 
 func sampleHost(name, certificate string, state observed.State, now time.Time) *snapshot.Host {
 	return &snapshot.Host{
-		Host: openbao.Host{
-			Name: name, State: "active", AKName: "00", LastSeen: now.Add(-7 * time.Second), Enrolled: now.Add(-48 * time.Hour), EnrolmentMethod: "allow-list",
-			TPMIDs: []attest.TPMID{attest.TPMID("sha256-" + strings.Repeat("ab", 32))}, Roles: []string{"omen"},
-		},
+		Name: name, State: "active", AKName: "00", LastSeen: now.Add(-7 * time.Second), Enrolled: now.Add(-48 * time.Hour), EnrolmentMethod: "allow-list",
+		TPMIDs: []attest.TPMID{attest.TPMID("sha256-" + strings.Repeat("ab", 32))}, Roles: []string{"omen"},
 		Certificates: []*snapshot.Certificate{{
 			Name: certificate, Names: []string{name + ".example.test"}, Usages: []string{"server"}, Serial: strings.Repeat("4f:", 19) + "4f",
 			NotAfter: now.Add(23*time.Hour + time.Minute), State: report.Served, Observed: state,

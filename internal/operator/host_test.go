@@ -82,7 +82,7 @@ func TestRefusalHintsForHostWithoutRoles(t *testing.T) {
 }
 
 func TestAcceptBootCommandForPinnedHost(t *testing.T) {
-	pinned := snapshot.Host{Host: openbao.Host{Name: "web", PCRDigests: []string{"old"}}}
+	pinned := snapshot.Host{Name: "web", PCRDigests: []string{"old"}}
 	rejectedWith := func(pcr0 string) *openbao.BootVerdict {
 		state := bootpolicy.State{Bank: "sha256", PCRs: []int{0}, Values: []string{pcr0}, PCRDigest: "new"}
 		return &openbao.BootVerdict{Role: "omen", State: state}

@@ -46,7 +46,7 @@ func TestUKIBootsBeforeAndAfterPromotion(t *testing.T) {
 		"all options removed":     {"systemd-boot", entry("quiet"), "removed", "removed"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := &Policy{Settings: Settings{Options: []string{"audit=1"}}}
+			p := &Policy{Options: []string{"audit=1"}}
 			must.OK(t, json.Unmarshal(bootlogs.OldRecords(t)[tc.recorded].Policy, p))
 			wantViolation(t, p, tc.boot, tc.before)
 			must.OK(t, p.Accept(boot(tc.recorded)))
@@ -78,7 +78,7 @@ func TestDescriptionIsShortAndPrintable(t *testing.T) {
 		"a\x1b\x9b\nb":                      "ab",
 		strings.Repeat("x", 65):             strings.Repeat("x", 64),
 	} {
-		e := event{Event: eventlog.Event{Data: []byte(data)}}
+		e := event{Data: []byte(data)}
 		if got := e.description(); got != want {
 			t.Errorf("%q: got %q", data, got)
 		}

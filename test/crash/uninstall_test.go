@@ -22,11 +22,11 @@ func TestUninstallRetryAfterFault(t *testing.T) {
 		scenario
 		unverified bool // the last installation was killed and left its journal
 	}{
-		{scenario: scenario{name: "Keylime", priorInstalls: 1}},
-		{scenario: scenario{name: "Keylime with original files", priorInstalls: 1, hasOriginalFiles: true}},
-		{scenario: scenario{name: "general set", priorInstalls: 1, generalProfile: true}},
-		{scenario: scenario{name: "general set with original files", priorInstalls: 1, hasOriginalFiles: true, generalProfile: true}},
-		{scenario: scenario{name: "general set with a journal", hasOriginalFiles: true, generalProfile: true}, unverified: true},
+		{name: "Keylime", priorInstalls: 1},
+		{name: "Keylime with original files", priorInstalls: 1, hasOriginalFiles: true},
+		{name: "general set", priorInstalls: 1, generalProfile: true},
+		{name: "general set with original files", priorInstalls: 1, hasOriginalFiles: true, generalProfile: true},
+		{name: "general set with a journal", hasOriginalFiles: true, generalProfile: true, unverified: true},
 	} {
 		t.Run(s.name, func(t *testing.T) {
 			b, dir := newTestbed(t, s.scenario)

@@ -53,7 +53,7 @@ func TestUnknownRegistrationsDoNotAffectHosts(t *testing.T) {
 	if !state.Poll.IsCurrent() || len(state.Unknown) != keylimestate.MaxUnknownMachines {
 		t.Fatalf("%d unknown machines after the poll %+v", len(state.Unknown), state.Poll)
 	}
-	if want := (keylimestate.Machine{Agent: keylimestate.Agent{UUID: "large"}}); state.Unknown[0] != want {
+	if want := (keylimestate.Machine{UUID: "large"}); state.Unknown[0] != want {
 		t.Errorf("the oversized registration is listed as %+v", state.Unknown[0])
 	}
 	c.violatePolicy()

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/host/trust"
@@ -100,8 +99,8 @@ func TestDashboardQueriesParse(t *testing.T) {
 func TestMetricsPassLint(t *testing.T) {
 	m := metrics.New("v0.1.0", "", slog.New(slog.DiscardHandler))
 	now := time.Now()
-	s := &agent.Status{Record: agent.Record{LastAttempt: now, LastSuccess: now, Clock: &agent.Clock{}}, NextRenewal: now}
-	s.Certificates = []agent.Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01", NotAfter: now}}}
+	s := &agent.Status{LastAttempt: now, LastSuccess: now, Clock: &agent.Clock{}, NextRenewal: now}
+	s.Certificates = []agent.Certificate{{Name: "verifier", Serial: "01", NotAfter: now}}
 	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: now}}}
 	s.Restriction = "unreachable"
 	m.AddKeylimeStates(func() map[string]string { return map[string]string{"node1": "attested"} })

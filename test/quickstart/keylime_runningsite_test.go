@@ -77,7 +77,7 @@ var dataMountPattern = regexp.MustCompile(`(?m)^/var/lib/keylime (/\S+)$`)
 func (s *containerSite) pasteWithoutConfiguration(link string) {
 	s.t.Helper()
 	before := s.serverProcesses()
-	placeholders := &pageRun{page: page{values: s.values}}
+	placeholders := &pageRun{values: s.values}
 	var commands []string
 	for _, block := range mdtest.ParseBlocks(s.readPage(link)) {
 		for _, exchange := range must.Get(mdtest.ParseExchanges(block.Text))(s.t) {

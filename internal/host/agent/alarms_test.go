@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
@@ -38,7 +37,7 @@ func TestRaiseAlarms(t *testing.T) {
 		{"a root, due", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(7 * time.Hour)) }, nil},
 		{"a root, near expiry", func(s *Status) { s.Certificates[0].Key = KeyStatus{}; s.setExpiry(now.Add(4 * time.Hour)) },
 			[]Alarm{{AlarmExpiry, alarm.Warning, "verifier", "4h00m of 24h00m left"}}},
-		{"not installed", func(s *Status) { s.Certificates[0] = Certificate{Certificate: install.Certificate{Name: "verifier"}} },
+		{"not installed", func(s *Status) { s.Certificates[0] = Certificate{Name: "verifier"} },
 			[]Alarm{{AlarmMissing, alarm.Warning, "verifier", "not installed"}}},
 		{"no key", func(s *Status) { s.Certificates[0].Key.NotUnsealed = true }, []Alarm{{AlarmKey, alarm.Warning, "verifier", "its key has not been unsealed since boot"}}},
 		{"interrupted", func(s *Status) { s.Interrupted = true }, []Alarm{{AlarmInterrupted, alarm.Warning, "", "an installation was interrupted"}}},
@@ -64,7 +63,7 @@ func TestRaiseAlarms(t *testing.T) {
 			[]Alarm{{AlarmExpiry, alarm.Critical, "verifier", "expired 0s ago; the last renewal failed: no"}, {AlarmInterrupted, alarm.Warning, "", "an installation was interrupted"},
 				{AlarmRenewal, alarm.Info, "", "the last renewal failed"}}},
 	} {
-		s := &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "verifier", Serial: "01"}, Config: new(config.Certificate), Key: KeyStatus{Configured: issuer.ModeFile}}}}
+		s := &Status{Certificates: []Certificate{{Name: "verifier", Serial: "01", Config: new(config.Certificate), Key: KeyStatus{Configured: issuer.ModeFile}}}}
 		s.setExpiry(now.Add(23 * time.Hour))
 		tc.mutate(s)
 		(&State{Time: now, Status: s}).raiseAlarms()

@@ -126,11 +126,11 @@ func TestServerRequestedRenewalsAreRateLimited(t *testing.T) {
 	for after, want := range map[time.Duration]time.Time{
 		0: due, time.Second: now.Add(144 * time.Minute), 2 * time.Hour: now.Add(144 * time.Minute), 3 * time.Hour: now.Add(3 * time.Hour), 48 * time.Hour: due,
 	} {
-		if got := (&Status{NextRenewal: due, Record: Record{RenewBy: renewBy(now, after, orders)}}).Due(); !got.Equal(want) {
+		if got := (&Status{NextRenewal: due, RenewBy: renewBy(now, after, orders)}).Due(); !got.Equal(want) {
 			t.Errorf("hint %s: renewal in %s, want %s", after, got.Sub(now), want.Sub(now))
 		}
 	}
-	if got := (&Status{Record: Record{RenewBy: renewBy(now, time.Hour, orders)}}).Due(); !got.IsZero() {
+	if got := (&Status{RenewBy: renewBy(now, time.Hour, orders)}).Due(); !got.IsZero() {
 		t.Errorf("nothing is installed, and renewal is due only at %v", got)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 func TestPowerCutHasOneCause(t *testing.T) {
 	now := time.Now()
-	s := &State{Time: now, Status: &Status{Record: Record{Failure: &Failure{Step: StepChallenge, Message: "unreachable"}}}}
+	s := &State{Time: now, Status: &Status{Failure: &Failure{Step: StepChallenge, Message: "unreachable"}}}
 	expired := install.Certificate{Name: "web", Serial: "01", NotAfter: now.Add(-time.Hour)}
 	s.Certificates = []Certificate{{Certificate: expired, Observed: observed.NotInUse}}
 	s.raiseAlarms()

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/shared/alarm"
 )
 
@@ -50,7 +49,7 @@ func TestUnverifiedCertificateWithoutUnitRaisesAlarm(t *testing.T) {
 
 func TestFailedHookOfServedCertificateRaisesAlarm(t *testing.T) {
 	s := &State{Status: &Status{}, saved: &stateFile{}}
-	s.Sets = []SetState{{Name: "mail"}, {Name: "web", State: install.State{ReloadFailure: "reload with /bin/hook: exit status 7"}}}
+	s.Sets = []SetState{{Name: "mail"}, {Name: "web", ReloadFailure: "reload with /bin/hook: exit status 7"}}
 	s.assess(&facts{})
 	if len(s.Alarms) != 1 || s.Level != alarm.Warning || s.Alarms[0].Certificate != "web" || !strings.Contains(s.Alarms[0].Reason, "/bin/hook") {
 		t.Errorf("got %+v", s.Alarms)

@@ -90,7 +90,7 @@ func TestPlanRenewal(t *testing.T) {
 		desired = desiredState{configFingerprint: "c", akName: "ak"}
 		s = &State{Status: new(Status)}
 		for i, name := range []string{"web", "mail"} {
-			s.Certificates = append(s.Certificates, Certificate{Certificate: install.Certificate{Name: name},
+			s.Certificates = append(s.Certificates, Certificate{Name: name,
 				RenewAt: now.Add(time.Duration(10+i) * hour), Leaf: &install.Inspected{DNSNames: []string{"a.test", "b.test"}}})
 			setMapEntry(&s.history.appliedConfigs, name, appliedConfig{Configuration: "c", AK: "ak"})
 		}

@@ -79,7 +79,7 @@ func TestUseIsProbedUnderEveryName(t *testing.T) {
 		}}
 		server.StartTLS()
 		c := &config.Certificate{Profile: config.General, Service: config.Service{Probe: server.Listener.Addr().String()}}
-		state := SetState{Err: syscall.EIO, State: install.State{Inspected: []install.Inspected{{Presented: []*x509.Certificate{leaf}}}}}
+		state := SetState{Err: syscall.EIO, Inspected: []install.Inspected{{Presented: []*x509.Certificate{leaf}}}}
 		if f := observeUse(t.Context(), c, state); f.isPresented != want || !errors.Is(f.err, syscall.EIO) {
 			t.Errorf("virtual host %q: got %+v", virtualHost, f)
 		}

@@ -229,7 +229,7 @@ func TestWrongCertificateCountsOnlyIfVerifiedBeforeOrExpired(t *testing.T) {
 		"installed certificate has expired": {err: expired, unverified: "web"},
 	} {
 		s := &State{Status: &Status{Unverified: []install.UnverifiedCertificate{{Certificate: tc.unverified}}}}
-		c := &Certificate{Certificate: install.Certificate{Name: "web"}, reloading: tc.reloading}
+		c := &Certificate{Name: "web", reloading: tc.reloading}
 		s.addProbe(&facts{services: map[string]serviceFacts{}}, c, install.Finding{Err: tc.err})
 		if c.wrongCertServed != tc.want {
 			t.Errorf("%s: got %t", name, c.wrongCertServed)
@@ -244,7 +244,7 @@ func TestSettleTimeStartsOnlyWhenServiceIsDown(t *testing.T) {
 		want      int
 	}{{"failed", false, 1}, {"failed", true, 0}, {"active", false, 0}} {
 		a := new(Agent)
-		s := &State{Status: &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "web"}, reloading: tc.reloading}}}}
+		s := &State{Status: &Status{Certificates: []Certificate{{Name: "web", reloading: tc.reloading}}}}
 		a.allowSettling(s, &facts{services: map[string]serviceFacts{"web": {unit: service.State{Active: tc.state}}}})
 		if len(a.history.probeFailingSince) != tc.want {
 			t.Errorf("%+v: got %v", tc, a.history.probeFailingSince)

@@ -157,7 +157,7 @@ func TestServicesMayStartOnlyWithUsableCertificates(t *testing.T) {
 		"not valid yet": func(c *Certificate) { c.NotBefore = now.Add(time.Second) },
 		"expired":       func(c *Certificate) { c.NotAfter = now.Add(-time.Second) },
 	} {
-		s := Status{Certificates: []Certificate{{Certificate: install.Certificate{Serial: "01", NotBefore: now, NotAfter: now}}}}
+		s := Status{Certificates: []Certificate{{Serial: "01", NotBefore: now, NotAfter: now}}}
 		change(&s.Certificates[0])
 		if got := s.Usable(now); got != (name == "usable") {
 			t.Errorf("%s: got %t", name, got)
@@ -168,7 +168,7 @@ func TestServicesMayStartOnlyWithUsableCertificates(t *testing.T) {
 func TestRenewalLimitIsResetOnlyForResolvedCauses(t *testing.T) {
 	for _, isResolved := range []bool{false, true} {
 		h := history{lastRenewed: map[Reason]time.Time{{causeTrustChanged, "web"}: {}, {causeNewNames, "web"}: {}}}
-		web := Certificate{Certificate: install.Certificate{Name: "web"}, Leaf: new(install.Inspected), trustChanged: !isResolved}
+		web := Certificate{Name: "web", Leaf: new(install.Inspected), trustChanged: !isResolved}
 		want := 2
 		if isResolved {
 			web.Leaf.DNSNames = []string{"web.test"}

@@ -64,7 +64,7 @@ func TestServiceRule(t *testing.T) {
 		"loop was stopped": {serviceFacts{unit: restarted("inactive", 9, time.Second)}, observed.Stopped, ""},
 	} {
 		s := &State{Time: now, Status: new(Status)}
-		c := Certificate{Certificate: install.Certificate{Serial: "01"}}
+		c := Certificate{Serial: "01"}
 		s.assessService(&c, tc.facts)
 		isFault := tc.kind == AlarmNotServed
 		if c.Observed != tc.state || hasAlarm(s.Status, AlarmStopped) != (tc.kind == AlarmStopped) || (s.Level == alarm.Warning) != isFault {
@@ -103,8 +103,8 @@ func TestReloadExcusesServiceForLimitedTime(t *testing.T) {
 		"ended, no port":   {hasEnded: true, want: observed.Installed},
 	} {
 		s := &State{Time: time.Now(), Status: new(Status)}
-		s.Reloading = []Reloading{{Certificate: "web", Reloading: install.Reloading{Command: "/hook", Since: s.Time.Add(-tc.age)}, Ended: tc.hasEnded}}
-		c := Certificate{Certificate: install.Certificate{Name: "web", Serial: "01"}}
+		s.Reloading = []Reloading{{Certificate: "web", Command: "/hook", Since: s.Time.Add(-tc.age), Ended: tc.hasEnded}}
+		c := Certificate{Name: "web", Serial: "01"}
 		s.assessService(&c, tc.facts)
 		if c.Observed != tc.want || (s.Level == alarm.Warning) != (tc.wantWarning != "") || !strings.Contains(fmt.Sprint(s.Alarms), tc.wantWarning) {
 			t.Errorf("%s: the certificate is %s, with the alarms %v", name, c.Observed, s.Alarms)
@@ -113,7 +113,7 @@ func TestReloadExcusesServiceForLimitedTime(t *testing.T) {
 }
 
 func TestSkippedProbeIsNeitherSuccessNorFault(t *testing.T) {
-	s := &State{Status: &Status{Certificates: []Certificate{{Certificate: install.Certificate{Name: "web", Serial: "01"}}}}}
+	s := &State{Status: &Status{Certificates: []Certificate{{Name: "web", Serial: "01"}}}}
 	f := new(facts)
 	s.addProbe(f, &s.Certificates[0], install.Finding{Detail: "not checked: no real name"})
 	s.assessServices(f)
@@ -169,12 +169,12 @@ func TestEachFaultRaisesItsAlarm(t *testing.T) {
 		f = new(facts)
 		s = &State{saved: new(stateFile), Status: &Status{
 			Certificates: []Certificate{
-				{Certificate: install.Certificate{Name: "web", KeyPlace: install.KeySealed}},
-				{Certificate: install.Certificate{Name: "mail", KeyPlace: install.KeyInFile}},
+				{Name: "web", KeyPlace: install.KeySealed},
+				{Name: "mail", KeyPlace: install.KeyInFile},
 			},
 			Secrets: []secrets.Status{
-				{Name: "wifi", Keys: []string{"psk"}, Record: secrets.Record{Failure: new(Failure), Transient: true}},
-				{Name: "failed", Keys: []string{"psk"}, Record: secrets.Record{Failure: new(Failure)}},
+				{Name: "wifi", Keys: []string{"psk"}, Failure: new(Failure), Transient: true},
+				{Name: "failed", Keys: []string{"psk"}, Failure: new(Failure)},
 				{Name: "absent"},
 			},
 		}}

@@ -133,7 +133,7 @@ func (a *Agent) Status() (*Status, error) {
 func (s certSet) readState() SetState {
 	state, err := s.installer.State(s.items)
 	if err != nil {
-		state = &install.State{Installed: install.Installed{Generation: -1}}
+		state = &install.State{Generation: -1}
 	}
 	return SetState{Name: s.name, Dir: s.dir, State: *state, Err: err, set: s}
 }

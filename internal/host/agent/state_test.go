@@ -23,8 +23,8 @@ func TestRenewAtCapsLifetimeAtConfiguredTTL(t *testing.T) {
 	now := time.Now()
 	for _, notAfter := range []time.Time{now.Add(24 * time.Hour), now.AddDate(10, 0, 0)} {
 		c := Certificate{
-			Certificate: install.Certificate{Serial: "01", NotBefore: now, NotAfter: notAfter},
-			Config:      &config.Certificate{Profile: "keylime-verifier", TTL: config.Duration{Duration: 24 * time.Hour}},
+			Serial: "01", NotBefore: now, NotAfter: notAfter,
+			Config: &config.Certificate{Profile: "keylime-verifier", TTL: config.Duration{Duration: 24 * time.Hour}},
 		}
 		if dueIn := renewAt(c, nil, now).Sub(now); dueIn < 14*time.Hour || dueIn > 16*time.Hour {
 			t.Errorf("valid until %s, due in %s", notAfter, dueIn)
@@ -50,7 +50,7 @@ func TestRootChangeTriggersRenewal(t *testing.T) {
 		"the anchor":   {[]install.Certificate{{Name: "root", Serial: "01:02", NotAfter: anchor.NotAfter}}, false},
 	} {
 		s := &State{Time: now, Status: new(Status)}
-		s.addCertificate(&c, roots, &install.State{Installed: install.Installed{Certificates: tc.installed}})
+		s.addCertificate(&c, roots, &install.State{Certificates: tc.installed})
 		got := s.Certificates[0]
 		if got.Name != "push-agent" || got.Service != "keylime_push_model_agent.service" || got.RenewAt.After(now) == tc.wantDue {
 			t.Errorf("%s: %+v", name, got)

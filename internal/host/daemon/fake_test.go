@@ -120,7 +120,7 @@ func (h *fakeHost) Reconcile(context.Context) (*agent.State, error) {
 func (h *fakeHost) Status() (*agent.Status, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s := &agent.Status{Record: agent.Record{RenewBy: h.renewBy}, Certificates: []agent.Certificate{{}}, CooldownUntil: h.cooldownUntil}
+	s := &agent.Status{RenewBy: h.renewBy, Certificates: []agent.Certificate{{}}, CooldownUntil: h.cooldownUntil}
 	if !h.issuedAt.IsZero() {
 		c := install.Certificate{Name: "verifier", Serial: "01", NotBefore: h.issuedAt, NotAfter: h.issuedAt.Add(h.lifetime)}
 		if h.hasThrowaway {
@@ -225,8 +225,7 @@ func (h *fakeHost) runDaemon(d Daemon, fn func()) {
 
 // testHint is a simplified version of the hint function in cmd/omen-agent.
 func testHint(err error) string {
-	var configErr *config.Error
-	if errors.As(err, &configErr) {
+	if configErr, ok := errors.AsType[*config.Error](err); ok {
 		return configErr.Hint
 	}
 	return errhint.Of(err)

@@ -138,13 +138,13 @@ func TestAutoRenewalAlarm(t *testing.T) {
 		{service.State{Load: "not-found", Active: "inactive"}, "install the package"},
 	} {
 		unitStates := func(context.Context, []string) ([]service.State, error) { return []service.State{tc.unit, {}}, nil }
-		got := (&checkEnv{Doctor: Doctor{unitStates: unitStates}, search: conflict.Search{Root: root}}).autoRenewalAlarm(t.Context())
+		got := (&checkEnv{unitStates: unitStates, search: conflict.Search{Root: root}}).autoRenewalAlarm(t.Context())
 		if (got == nil) != (tc.want == "") || got != nil && !strings.Contains(got.Reason, tc.want) {
 			t.Errorf("%+v: %+v", tc.unit, got)
 		}
 	}
 	noSystemd := func(context.Context, []string) ([]service.State, error) { return nil, nil }
-	if got := (&checkEnv{Doctor: Doctor{unitStates: noSystemd}}).autoRenewalAlarm(t.Context()); got != nil {
+	if got := (&checkEnv{unitStates: noSystemd}).autoRenewalAlarm(t.Context()); got != nil {
 		t.Errorf("without systemd: %+v", got)
 	}
 }

@@ -20,7 +20,7 @@ func TestOnlyConsequencesOfRestrictionLoseTheirHints(t *testing.T) {
 		return agent.Certificate{Certificate: installed, Service: name + ".service", Config: &config.Certificate{Profile: profile}}
 	}
 	state := &agent.State{Time: now, Status: &agent.Status{
-		Record: agent.Record{Failure: &agent.Failure{Restricted: true}},
+		Failure: &agent.Failure{Restricted: true},
 		Certificates: []agent.Certificate{
 			certificate("expired", config.General, -time.Hour), certificate("valid", config.General, time.Hour), certificate("agent", keylime.Agent, -time.Hour),
 		},

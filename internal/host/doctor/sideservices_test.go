@@ -236,8 +236,7 @@ func TestReadAsExporterRespectsDirPermissions(t *testing.T) {
 // ignoreExitError drops an exec.ExitError. The fake exporter's shell exits with a nonzero status
 // when its standard input is closed.
 func ignoreExitError(err error) error {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if _, ok := errors.AsType[*exec.ExitError](err); ok {
 		return nil
 	}
 	return err

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
@@ -17,7 +16,7 @@ import (
 
 func TestOnlyRestrictedHostWithKeylimeCertificateFinishesLater(t *testing.T) {
 	cert := func(profile, serial string) agent.Certificate {
-		return agent.Certificate{Certificate: install.Certificate{Serial: serial}, Config: &config.Certificate{Profile: profile}}
+		return agent.Certificate{Serial: serial, Config: &config.Certificate{Profile: profile}}
 	}
 	if !hasAllForKeylime([]agent.Certificate{cert("keylime-agent", "01"), cert(config.General, "")}) {
 		t.Error("a missing certificate of another service prevents the join")
@@ -50,7 +49,7 @@ func TestHintForMissingKeylimeServerLeadsToContainers(t *testing.T) {
 }
 
 func TestResultNamesSitesThatLackCertificate(t *testing.T) {
-	c := agent.Certificate{Certificate: install.Certificate{Name: "web"}, Observed: observed.InUse}
+	c := agent.Certificate{Name: "web", Observed: observed.InUse}
 	for name, want := range map[string]int{"web": 1, "mail": 0} {
 		if got := unservedNames(c, []agent.Alarm{{Kind: agent.AlarmNotServed, Certificate: name}}); len(got) != want {
 			t.Errorf("with an alarm for %s: got %v", name, got)

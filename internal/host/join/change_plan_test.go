@@ -152,10 +152,9 @@ func newPlannedHost(t *testing.T, file *fleet.Fleet) *plannedHost {
 
 // observedWithPermissions returns the state of an OpenBao that has the PKI roles and policies for file.
 func observedWithPermissions(t *testing.T, file *fleet.Fleet) *planner.Observed {
-	o := planner.NewObserved(openbao.Fleet{Document: joindoc.Document{
+	o := planner.NewObserved(openbao.Fleet{
 		Addresses: []string{"https://bao.example.test:8200"}, AuthPath: defaultMount, Role: "omen",
-		PKI: joindoc.Mount{Path: "pki_int"}, KeylimeClients: &joindoc.Mount{Path: config.DefaultClientPath},
-	}})
+		PKI: joindoc.Mount{Path: "pki_int"}, KeylimeClients: &joindoc.Mount{Path: config.DefaultClientPath}})
 	o.Digest = "current"
 	o.Time = time.Now()
 	for _, c := range must.Get(planner.Compare(file, o, planner.Options{NoSSH: true}))(t).Changes() {

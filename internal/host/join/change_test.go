@@ -22,8 +22,8 @@ certificate.shop.key = "file"
 
 func newRequest(t *testing.T, programs, file, flags string) request {
 	t.Helper()
-	want := request{programs: strings.Fields(programs)}
-	want.Settings = must.Get(settings.Parse(file))(t)
+	want := request{programs: strings.Fields(programs),
+		Settings: must.Get(settings.Parse(file))(t)}
 	for _, c := range certificatesOf(want.programs...) {
 		want.edits = append(want.edits, certificateEdit(c))
 	}

@@ -55,7 +55,7 @@ func runFailingUpdate(d *configDir) error {
 	}
 	h := &hostState{dir: d, stage: stage, document: document, config: current}
 	j := &Join{ConfigPath: d.Path() + "/missing.toml", Log: d.log}
-	_, err = j.updateJoinedHost(context.Background(), h, &plan{rawDocument: document, change: change{configText: current.text + "# new\n"}})
+	_, err = j.updateJoinedHost(context.Background(), h, &plan{rawDocument: document, configText: current.text + "# new\n"})
 	return err
 }
 

@@ -173,13 +173,13 @@ func testRollbackRestoresUnits(t *testing.T, sim *tpmsim.TPM) {
 	defer h.close()
 	f.Renew = []string{"nginx"}
 	for changesConfig, want := range map[bool]string{false: "", true: "EnableUnitFiles RestartUnit"} {
-		must.OK(t, f.restartRenewer(t.Context(), h, &plan{rawDocument: h.document, change: change{changesConfig: changesConfig}}, a))
+		must.OK(t, f.restartRenewer(t.Context(), h, &plan{rawDocument: h.document, changesConfig: changesConfig}, a))
 		wantCalls(t, f.systemd, want)
 	}
 }
 
 func TestOnlyChangedSecretFailsUpdate(t *testing.T) {
-	statuses := []secrets.Status{{Name: "wifi", Record: secrets.Record{Failure: &step.Failure{Message: "broken"}}}}
+	statuses := []secrets.Status{{Name: "wifi", Failure: &step.Failure{Message: "broken"}}}
 	for name, want := range map[string]string{"wifi": "broken", "other": ""} {
 		wantError(t, checkChangedSecrets(statuses, settings.Diff{Remove: []settings.Key{{Table: settings.Secret, Name: name}}}), want)
 	}

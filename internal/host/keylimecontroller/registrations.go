@@ -70,7 +70,7 @@ func (r *registrationCache) selectDueUUIDs(uuids []string, bindings map[string]k
 	for _, uuid := range uuids {
 		entry := r.entries[uuid]
 		if binding, bound := bindings[uuid]; bound && !entry.isPopulated() {
-			entry = cachedRegistration{tpmIdentity: tpmIdentity{tpm: binding.TPMID, ak: binding.AK}, active: true, seeded: true}
+			entry = cachedRegistration{tpm: binding.TPMID, ak: binding.AK, active: true, seeded: true}
 		}
 		entries[uuid] = entry
 		if entry.active {

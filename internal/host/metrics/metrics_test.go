@@ -17,7 +17,6 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/host"
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/trust"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -27,13 +26,12 @@ var noon = time.Date(2026, 8, 22, 12, 0, 0, 0, time.UTC)
 
 // testState returns an agent state that has a value for every gauge.
 func testState() agent.State {
-	s := &agent.Status{Record: agent.Record{
-		LastAttempt: noon.Add(-time.Hour), LastSuccess: noon.Add(-2 * time.Hour), Clock: &agent.Clock{Offset: -2 * time.Second},
-	}, NextRenewal: noon.Add(time.Hour), CooldownUntil: noon.Add(3 * time.Hour)}
+	s := &agent.Status{
+		LastAttempt: noon.Add(-time.Hour), LastSuccess: noon.Add(-2 * time.Hour), Clock: &agent.Clock{Offset: -2 * time.Second}, NextRenewal: noon.Add(time.Hour), CooldownUntil: noon.Add(3 * time.Hour)}
 	s.Certificates = []agent.Certificate{
-		{Certificate: install.Certificate{Name: "verifier", Serial: "01", NotBefore: noon.Add(-time.Hour), NotAfter: noon.Add(23 * time.Hour)}},
-		{Certificate: install.Certificate{Name: "tenant", Serial: "02", NotBefore: noon, NotAfter: noon.Add(24 * time.Hour), NotGiven: true}, Key: agent.KeyStatus{NotUnsealed: true}},
-		{Certificate: install.Certificate{Name: "absent"}},
+		{Name: "verifier", Serial: "01", NotBefore: noon.Add(-time.Hour), NotAfter: noon.Add(23 * time.Hour)},
+		{Name: "tenant", Serial: "02", NotBefore: noon, NotAfter: noon.Add(24 * time.Hour), NotGiven: true, Key: agent.KeyStatus{NotUnsealed: true}},
+		{Name: "absent"},
 	}
 	s.Authorities = map[string][]trust.Authority{"verifier": {{Name: "CA", NotAfter: noon.Add(time.Hour)}, {Name: "Root", NotAfter: noon.Add(2 * time.Hour)}}}
 	s.Alarms = []agent.Alarm{{Kind: agent.AlarmNotServed, Level: alarm.Warning, Certificate: "verifier"}, {Kind: agent.AlarmNotServed, Level: alarm.Info}}

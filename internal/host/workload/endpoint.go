@@ -29,8 +29,7 @@ func (u *UnavailableError) Unwrap() error { return u.Err }
 // clientMessage returns the message to send to a client for an error from Settings.SVID. Any error
 // other than an UnavailableError gets a generic message.
 func clientMessage(err error) string {
-	var unavailableErr *UnavailableError
-	if errors.As(err, &unavailableErr) {
+	if unavailableErr, ok := errors.AsType[*UnavailableError](err); ok {
 		return unavailableErr.Message
 	}
 	return "no certificate is available"

@@ -196,7 +196,7 @@ func (d *Dir) ReadEntry(name string, limit int64) (File, error) {
 	if errors.Is(linkErr, unix.EINVAL) {
 		return File{}, err
 	}
-	return File{File: safefs.File{Name: name}, Link: target}, linkErr
+	return File{Name: name, Link: target}, linkErr
 }
 
 // MoveInto moves an entry to another directory of the same file system.

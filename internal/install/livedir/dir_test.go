@@ -16,7 +16,6 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/safefs"
 )
 
 // A fixture is a live directory that also contains a file of the operator, notes.txt.
@@ -38,7 +37,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func testFile(name, text string) File {
-	return File{File: safefs.File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}}
+	return File{Name: name, Mode: 0o600, UID: os.Geteuid(), GID: os.Getegid(), Content: []byte(text)}
 }
 
 // contents returns "name=content" for each entry except the staging directory. The content of a
@@ -81,7 +80,7 @@ func (fx *fixture) inode(name string) uint64 {
 // Rollback must restore the original inodes, and neither step may touch the operator's file.
 func TestSwitchAndRollback(t *testing.T) {
 	fx := newFixture(t)
-	key := File{File: safefs.File{Name: "web.key"}, Link: "/run/keys/1"}
+	key := File{Name: "web.key", Link: "/run/keys/1"}
 	first := []File{testFile("old.pem", "0"), key, testFile("web.crt", "1")}
 	must.OK(t, fx.dir.Stage(first, nil))
 	fx.checkContents("notes.txt=notes")
@@ -179,7 +178,7 @@ func TestReadExistingRejectsUnrestorableFiles(t *testing.T) {
 // repairs a changed mode.
 func TestCompareAndFixOwnership(t *testing.T) {
 	fx := newFixture(t)
-	files := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1"), {File: safefs.File{Name: "k"}, Link: "/run/k"}}
+	files := []File{testFile("a", "1"), testFile("b", "1"), testFile("c", "1"), {Name: "k", Link: "/run/k"}}
 	must.OK(t, fx.dir.Stage(files, nil))
 	must.OK(t, fx.dir.Switch(files, nil))
 	must.OK(t, fx.dir.Clear())

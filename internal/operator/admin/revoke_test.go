@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/pkirole"
 	"funlab.casa/omen/internal/shared/report"
@@ -24,7 +23,7 @@ func TestUnstoredCertificateIsListedUnlessExpired(t *testing.T) {
 		{name: "pruned role", role: "apache", hours: 24, wantListed: true},
 	} {
 		h := &snapshot.Host{
-			Host:         openbao.Host{Name: "web", LastSeen: time.Now().Add(-100 * time.Hour)},
+			Name: "web", LastSeen: time.Now().Add(-100 * time.Hour),
 			Certificates: []*snapshot.Certificate{{Name: test.role, PKIRole: &pkirole.Role{MaxTTL: test.hours * 3600}}},
 		}
 		var r Revocation

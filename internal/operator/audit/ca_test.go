@@ -8,7 +8,6 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
-	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/x509util"
@@ -24,7 +23,7 @@ func TestAuditReportsForeignRootThatIsNotAnnounced(t *testing.T) {
 	s.Set("auth/tpm/fleet", openbao.Lock{Digest: digest})
 	s.Set("auth/tpm/join-document/"+digest, openbao.Fields{"document": string(document)})
 	own := x509util.Fingerprint(s.Server.Certificate())
-	web := openbao.Host{Name: "web", Report: &openbao.Report{Report: report.Report{Document: digest, Roots: []string{own, "9f"}}}}
+	web := openbao.Host{Name: "web", Report: &openbao.Report{Document: digest, Roots: []string{own, "9f"}}}
 	for want, listing := range map[string]any{
 		"9f has never belonged to the fleet, but is trusted by web": baostub.Listing{digest: nil},
 		"cannot check for unknown roots":                            baostub.Denied(),

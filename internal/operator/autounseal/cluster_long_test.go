@@ -241,7 +241,7 @@ func startNode(t *testing.T, dir string, i int) *testNode {
 	t.Helper()
 	sim, err := tpmsim.DeviceState(t, i).Start(tpmsim.Options{Dir: t.TempDir()})
 	must.OK(t, err)
-	n := &testNode{Machine: Machine{Root: t.TempDir(), Device: sim.Device()}, t: t, sharedDir: dir, tpm: sim}
+	n := &testNode{Root: t.TempDir(), Device: sim.Device(), t: t, sharedDir: dir, tpm: sim}
 	retryJoin := ""
 	if i > 0 {
 		retryJoin = retryJoinConfig

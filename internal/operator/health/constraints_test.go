@@ -102,7 +102,7 @@ func TestCAOfKeylimeClientsNeedsNoServerUsage(t *testing.T) {
 	for pathLength, wantProblem := range map[int]bool{1: false, 0: true} {
 		f := newFixture(t)
 		root := ca("clients", "clients", pathLength, x509.ExtKeyUsageClientAuth)
-		signer := &openbao.CA{Issuer: openbao.Issuer{KeyID: "k", Default: true}, Mount: "pki_clients", Chain: []*x509.Certificate{ca("issuer", "clients", 0), root}}
+		signer := &openbao.CA{KeyID: "k", Default: true, Mount: "pki_clients", Chain: []*x509.Certificate{ca("issuer", "clients", 0), root}}
 		f.Fleet.Value.KeylimeClients = &joindoc.Mount{Path: signer.Mount, Root: x509util.EncodePEM(root)}
 		f.Mounts = append(f.Mounts, signer.Mount)
 		f.Issuers[signer.Mount] = section([]*openbao.CA{signer})

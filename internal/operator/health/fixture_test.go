@@ -60,7 +60,7 @@ func newFixture(t *testing.T) *fixture {
 	chain := newChain(t, "fleet")
 	root := x509util.EncodePEM(chain[1])
 	document := joindoc.Document{Addresses: []string{address}, AuthPath: "auth/tpm", Role: "omen", ServerCA: root, PKI: joindoc.Mount{Path: "pki_int", Root: root}}
-	f := &fixture{t: t, signer: &openbao.CA{Issuer: openbao.Issuer{KeyID: "k", Default: true}, Mount: "pki_int", ID: "i", Chain: chain}}
+	f := &fixture{t: t, signer: &openbao.CA{KeyID: "k", Default: true, Mount: "pki_int", ID: "i", Chain: chain}}
 	f.file = must.Get(fleet.Parse("fleet.toml", []byte(`server = "`+address+`"`+"\n[host.web]\nnginx = 'web.test'\nsecrets = 'app'")))(t)
 	var policy string
 	for _, path := range []string{rolePath, "pki_int/sign/web.nginx", "kv/data/*", "auth/tpm/host/web/report"} {
@@ -68,7 +68,7 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.Snapshot = &snapshot.Snapshot{
 		Time: time.Now(), AuthPath: "auth/tpm", Mounts: []string{"pki_int"}, HasAllHosts: true,
-		Fleet:          section(openbao.Fleet{Lock: openbao.Lock{Digest: "now", RecordsLoginKeys: true}, Document: document}),
+		Fleet:          section(openbao.Fleet{Digest: "now", RecordsLoginKeys: true, Document: document}),
 		Documents:      map[string]*joindoc.Document{"now": &document},
 		Listeners:      map[string][]snapshot.Probe{"now": {{Address: address}}},
 		Config:         section(openbao.Config{Audiences: []string{must.Get(attest.Audience(address, "", "auth/tpm"))(t)}}),
@@ -93,13 +93,11 @@ func (f *fixture) addHost() {
 		Name: "nginx", Role: rolePath, Names: role.Names(), PKIRole: role, NotAfter: f.Time.Add(day), State: report.Served,
 		Installed: &condition.Content{Names: role.Names(), Lifetime: day},
 	}
-	f.web = &snapshot.Host{Certificates: []*snapshot.Certificate{f.cert}, Host: openbao.Host{
+	f.web = &snapshot.Host{Certificates: []*snapshot.Certificate{f.cert},
 		Name: "web", State: openbao.StateActive, Roles: []string{"omen"}, LastSeen: f.Time, LoginKey: &loginkey.Status{DefaultKey: "ed25519-aa", FromLogin: true},
-		Report: &openbao.Report{Report: report.Report{
+		Report: &openbao.Report{
 			Document: "now", Roots: x509util.Fingerprints(f.signer.Chain[1:]),
-			Certificates: []report.Certificate{{Name: "nginx"}}, Secrets: []report.Secret{{Name: "app", State: report.SecretPresent}},
-		}},
-	}}
+			Certificates: []report.Certificate{{Name: "nginx"}}, Secrets: []report.Secret{{Name: "app", State: report.SecretPresent}}}}
 	f.Hosts = []*snapshot.Host{f.web}
 }
 

@@ -23,7 +23,7 @@ func TestLoginKeyFindings(t *testing.T) {
 		"key used since":         {change: func(f *fixture) { f.web.LoginKey.UsedSince = true }, text: bothCauses},
 		"violations are unknown": {change: func(f *fixture) { f.Keylime = nil }, text: bothCauses},
 		"violation": {change: func(f *fixture) {
-			violator := keylimestate.Host{Name: f.web.Name, Record: keylimestate.Record{Violation: new(keylimestate.Violation)}}
+			violator := keylimestate.Host{Name: f.web.Name, Violation: new(keylimestate.Violation)}
 			f.Keylime = keylimestatus.NewAttestations(&keylimestate.Fleet{Hosts: []keylimestate.Host{violator}})
 		}, text: bothCauses},
 		"only the file has the key": {change: func(f *fixture) {

@@ -40,7 +40,7 @@ func TestNextStepsFollowFromRecord(t *testing.T) {
 			h.StateChange = &openbao.StateChange{Reason: "failed attestation"}
 		},
 	} {
-		h := &snapshot.Host{Host: openbao.Host{Name: "web", State: openbao.StateActive, Roles: []string{"omen"}, LastSeen: time.Now()}}
+		h := &snapshot.Host{Name: "web", State: openbao.StateActive, Roles: []string{"omen"}, LastSeen: time.Now()}
 		change(h)
 		findings := Assess(&snapshot.Snapshot{Time: time.Now(), AuthPath: "auth/tpm", Hosts: []*snapshot.Host{h}}, nil).About("web")
 		if got := strings.Join(NextSteps(findings), "\n"); !strings.Contains(got, want) {

@@ -49,8 +49,7 @@ func readJSON(text string) (*sheet, *fleet.ValidationError) {
 const ansibleHint = `convert an Ansible inventory with "ansible-inventory -i FILE --list"`
 
 func jsonError(text string, offset int, err error) *fleet.ValidationError {
-	var syntaxErr *json.SyntaxError
-	if errors.As(err, &syntaxErr) {
+	if syntaxErr, ok := errors.AsType[*json.SyntaxError](err); ok {
 		offset = int(syntaxErr.Offset)
 	}
 	return &fleet.ValidationError{Line: 1 + strings.Count(text[:min(offset, len(text))], "\n"), Message: "invalid JSON: " + err.Error(), Hint: ansibleHint}

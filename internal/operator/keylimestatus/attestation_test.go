@@ -16,8 +16,8 @@ func TestViolationHintDependsOnPolicyKind(t *testing.T) {
 		"invalid quote, ima.validation.ima-ng.not_in_allowlist": "omen runtime-policy check base web",
 		"invalid quote, pcr_validation.invalid_pcr_15":          runline.ShowViolations().String(),
 	} {
-		e := attestationExplainer{host: "web"}
-		e.Status = keylimestate.Status{Reason: reason, Findings: keylimestate.Findings{Violation: true, Policy: "base"}}
+		e := attestationExplainer{host: "web",
+			Status: keylimestate.Status{Reason: reason, Violation: true, Policy: "base"}}
 		var a Attestation
 		e.explainFailure(&a)
 		if a.Command != want {
@@ -31,8 +31,8 @@ func TestOnlyLogMismatchHintNamesQuickRebootAndForgedLog(t *testing.T) {
 		"invalid quote, ima.pcr_mismatch":                  true,
 		"invalid quote, quote_validation.quote_validation": false,
 	} {
-		e := attestationExplainer{host: "web", active: true}
-		e.Settings = new(keylimestate.Settings)
+		e := attestationExplainer{host: "web", active: true,
+			Settings: new(keylimestate.Settings)}
 		e.Status.Reason = reason
 		var a Attestation
 		e.explainFailure(&a)

@@ -125,7 +125,7 @@ func (c *Client) Fleet() Fleet {
 			return Fleet{*lock, *document}
 		}
 	}
-	return Fleet{Lock: Lock{RecordsLoginKeys: lock.RecordsLoginKeys}}
+	return Fleet{RecordsLoginKeys: lock.RecordsLoginKeys}
 }
 
 // Document reads the join document with the given digest. It returns nil if OpenBao does not store

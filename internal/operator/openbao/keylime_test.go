@@ -26,7 +26,7 @@ func keylimePage(names []string, after string) keylimestate.Fleet {
 	}
 	for _, name := range names {
 		if name != "web-deleted" {
-			page.Hosts = append(page.Hosts, keylimestate.Host{Name: name, Record: keylimestate.Record{Violation: &keylimestate.Violation{Reason: name}}})
+			page.Hosts = append(page.Hosts, keylimestate.Host{Name: name, Violation: &keylimestate.Violation{Reason: name}})
 		}
 	}
 	return page

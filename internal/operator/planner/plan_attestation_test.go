@@ -51,11 +51,10 @@ func TestAttestationResetConditions(t *testing.T) {
 		{line: ``, state: keylimestate.Attested, options: Options{Prune: true}, want: "delete"},
 		{line: `attest = false`, state: keylimestate.Attested, want: "delete"},
 	} {
-		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: keylimestate.Record{
+		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true,
 			Settings: &keylimestate.Settings{Policy: "base", Address: "10.0.0.2", Revision: 1},
 			Binding:  &keylimestate.Binding{Managed: true, Revision: 1},
-			Status:   keylimestate.Status{State: tc.state},
-		}}})
+			Status:   keylimestate.Status{State: tc.state}}})
 		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
 		got := ""
 		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+tc.line), observed, tc.options).Changes() {
@@ -90,11 +89,10 @@ func TestNamingHostClearsNoFailure(t *testing.T) {
 		"away":                    {status: keylimestate.Status{State: keylimestate.GivenUp}, want: "reset true, replace true"},
 		"new key":                 {status: keylimestate.Status{State: keylimestate.Unreachable, Cause: keylimestate.CauseNewAK}, want: "reset true, replace true"},
 	} {
-		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true, Record: keylimestate.Record{
+		observed := newObservedWithKeylime([]keylimestate.Host{{Name: "auth", Active: true,
 			Settings: &keylimestate.Settings{Policy: "base", Address: "10.0.0.2", Revision: 1},
 			Binding:  &keylimestate.Binding{Managed: true, Revision: 1, ManualPolicies: keylimestate.Policies{Runtime: tc.kept}},
-			Status:   tc.status, Violation: tc.violation,
-		}}})
+			Status:   tc.status, Violation: tc.violation}})
 		observed.Hosts["auth"] = openbao.Host{TPMIDs: []attest.TPMID{tpmA}, LastSeen: time.Now()}
 		got := ""
 		for _, change := range mustCompare(t, mustParse(t, keylimeFleetFile+`attest = "base"`), observed, Options{NamedHosts: []string{"auth"}}).Changes() {

@@ -15,7 +15,7 @@ import (
 
 func TestPackageWaitsForEveryPolicyOfHost(t *testing.T) {
 	upgrade := Options{Version: "0.3.0", AllowPackage: true}
-	added := keylimestate.Status{Agent: keylimestate.Agent{UUID: "a", Added: true}}
+	added := keylimestate.Status{UUID: "a", Added: true}
 	drifted, byHand := added, added
 	drifted.Policy = "old"
 	byHand.HasRuntimePolicy = true

@@ -24,7 +24,7 @@ func TestRootCheck(t *testing.T) {
 	chain, err := pemutil.ParseCertificates(cas["current"].Bundle())
 	must.OK(t, err)
 	mount := joindoc.Mount{Root: string(cas["current"].RootPEM) + string(cas["next"].RootPEM)}
-	check := NewRootCheck(openbao.Fleet{Lock: openbao.Lock{Digest: "now"}}, mount, chain, []string{digests["old"], digests["current"], digests["next"]})
+	check := NewRootCheck(openbao.Fleet{Digest: "now"}, mount, chain, []string{digests["old"], digests["current"], digests["next"]})
 	for _, tc := range []struct {
 		name, document, root string
 		want                 RootState

@@ -103,7 +103,7 @@ func TestApplyRefusesUnsafePlans(t *testing.T) {
 
 func TestPollInvalidatesPlanOnlyByFailure(t *testing.T) {
 	const file = "[host.db]\nverifier = 'db.test'\nregistrar = 'db.test'\ntenant = 'db.test'\n[host.web]\nagent = 'web.test'\nattest = "
-	violation := keylimestate.Status{Findings: keylimestate.Findings{Violation: true}}
+	violation := keylimestate.Status{Violation: true}
 	pending := keylimestate.Status{State: keylimestate.Pending}
 	for name, tc := range map[string]struct {
 		before, after        keylimestate.Status

@@ -24,7 +24,7 @@ func TestApplyHostGuardsPackageBeforeUpgrade(t *testing.T) {
 }
 
 func TestGuardedHostWaitsForTenant(t *testing.T) {
-	a := &applier{Rollout: Rollout{Fleet: mustParse(t, `[host.server]
+	a := &applier{Fleet: mustParse(t, `[host.server]
 verifier = "server.test"
 agent = "server-agent.test"
 [host.admin]
@@ -34,7 +34,7 @@ agent = "admin-agent.test"
 agent = "node.test"
 [host.plain]
 agent = "plain.test"
-`)}}
+`)}
 	guarded := planner.Steps{{Phase: planner.Prepare, Action: planner.GuardPackage}}
 	pending := []*planner.HostDiff{{Host: "server", Steps: guarded}, {Host: "admin", Steps: guarded}, {Host: "plain"}, {Host: "node", Steps: guarded}}
 	for _, size := range []int{1, 2, 1} {

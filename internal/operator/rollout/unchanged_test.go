@@ -16,7 +16,7 @@ import (
 func TestResetClearsOnlyFailureThatPlanHasShown(t *testing.T) {
 	const allowed, refused = "<nil>", "it was not cleared"
 	fleetWith := func(violation *keylimestate.Violation) *keylimestate.Fleet {
-		return &keylimestate.Fleet{Hosts: []keylimestate.Host{{Name: "web", Record: keylimestate.Record{Violation: violation}}}}
+		return &keylimestate.Fleet{Hosts: []keylimestate.Host{{Name: "web", Violation: violation}}}
 	}
 	healthy := fleetWith(nil)
 	violated := fleetWith(&keylimestate.Violation{At: time.Unix(1000, 0)})

@@ -117,7 +117,7 @@ func (f *fixture) store(path string, ca testCA) *openbao.CA {
 	if _, exists := f.mounts[mount+"/"]; !exists {
 		f.mount(mount, "")
 	}
-	stored := &openbao.CA{Issuer: openbao.Issuer{KeyID: id}, Mount: mount, ID: id, Chain: []*x509.Certificate{ca.Certificate}}
+	stored := &openbao.CA{KeyID: id, Mount: mount, ID: id, Chain: []*x509.Certificate{ca.Certificate}}
 	f.issuers[path] = stored
 	f.Set(stored.Path(), openbao.Fields{"leaf_not_after_behavior": "truncate"})
 	return stored

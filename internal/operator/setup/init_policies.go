@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/shared/joindoc"
 )
 
 // planPolicies stores the staff policies that are missing or outdated. It keeps a policy that it has
@@ -39,7 +38,7 @@ func (i *initializer) plannedRootMounts() (existing, toCreate []string) {
 			existing = append(existing, mount)
 			continue
 		}
-		found, missing := rootMounts(i.Bao.Child(), openbao.Fleet{Document: joindoc.Document{PKI: *m}})
+		found, missing := rootMounts(i.Bao.Child(), openbao.Fleet{PKI: *m})
 		existing = append(existing, found...)
 		toCreate = append(toCreate, missing...)
 	}

@@ -19,7 +19,7 @@ func TestNewerCertificateMayExpireFirst(t *testing.T) {
 	older := &openbao.IssuedCertificate{Mount: "pki", Serial: "older", Names: names, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(9 * time.Hour)}
 	newer := &openbao.IssuedCertificate{Mount: "pki", Serial: "newer", Names: names, NotBefore: now, NotAfter: now.Add(time.Hour)}
 	for installed, want := range map[*openbao.IssuedCertificate]string{older: "newer", newer: ""} {
-		h := &Host{Host: openbao.Host{Name: "web", LastSeen: now}}
+		h := &Host{Name: "web", LastSeen: now}
 		index := newRoleIndex([]*Host{h}, []*pkirole.Role{role})
 		index.assign(*newer)
 		index.assign(*older)

@@ -42,8 +42,7 @@ func TestFindRejectsUnknownNames(t *testing.T) {
 	for _, db := range []Database{newTestDatabase(t), ForRoot("/")} {
 		for _, spec := range []string{"", "no-such-user", "root:no-such-group", "4294967295", "-1"} {
 			_, err := db.Find(spec)
-			var unknownErr UnknownError
-			if !errors.As(err, &unknownErr) {
+			if _, ok := errors.AsType[UnknownError](err); !ok {
 				t.Errorf("%q: %v", spec, err)
 			}
 		}

@@ -33,8 +33,7 @@ func TestAwaitServedReturnsLastProbeError(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*pollInterval)
 		err := AwaitServed(ctx, Target{Address: address, Leaf: leaf, Bundle: ca.RootPEM})
 		cancel()
-		var wrongLeaf *WrongLeafError
-		if !errors.As(err, &wrongLeaf) {
+		if _, ok := errors.AsType[*WrongLeafError](err); !ok {
 			t.Fatalf("got %v", err)
 		}
 	}

@@ -202,8 +202,7 @@ func (t *TPM) Attest(ctx context.Context, s Server, l Login) (*Response, error) 
 
 func (t *TPM) attestOnce(ctx context.Context, s Server, l Login) (*Response, error) {
 	c, err := t.Challenge(ctx, s, l.Role)
-	var refusedErr *RefusedError
-	if errors.As(err, &refusedErr) {
+	if refusedErr, ok := errors.AsType[*RefusedError](err); ok {
 		return refusedErr.Answer, nil
 	}
 	if err != nil {

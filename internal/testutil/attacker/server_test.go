@@ -82,8 +82,7 @@ func (s *fakeServer) serve(_ context.Context, path string, message []byte) (*att
 	} else {
 		err = s.login(message)
 	}
-	var refusal *attest.Refusal
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*attest.Refusal](err); ok {
 		return &attacker.Response{Status: refusal.Rule.Status(), Errors: []string{refusal.Public()}}, nil
 	}
 	if err != nil {
@@ -101,7 +100,7 @@ func (s *fakeServer) challenge(message []byte) (*attest.Challenge, error) {
 	if err != nil {
 		return nil, err
 	}
-	issued := &issuedChallenge{role: m.Role, Challenge: verify.Challenge{Kind: attest.KindActivate}}
+	issued := &issuedChallenge{role: m.Role, Kind: attest.KindActivate}
 	if issued.AK, err = attest.ParseAK(m.AKPublic); err != nil {
 		return nil, err
 	}

@@ -53,8 +53,7 @@ func (d *Daemon) Terminate(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	err := d.cmd.Wait()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if _, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = nil
 	}
 	return d.cmd.ProcessState.ExitCode(), err
