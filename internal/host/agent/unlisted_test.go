@@ -42,7 +42,6 @@ func newUnlistedFixture(t *testing.T, unit, address string) *unlistedFixture {
 	a, root := newAgentWithTenant(t)
 	f := &unlistedFixture{Agent: a, t: t, systemd: systemdtest.Start(t), ca: testca.New(t, "fleet")}
 	f.calls.Store(new(""))
-	a.installer.Outage = time.Second
 	a.config.Certificates = []config.Certificate{{
 		Name: "web", Profile: config.General, ForUsage: config.UsageServer, TTL: config.Duration{Duration: time.Hour},
 		Files: config.Files{Folder: "/etc/web/omen"}, Service: config.Service{Action: config.ActionNone},
@@ -62,6 +61,16 @@ func newUnlistedFixture(t *testing.T, unit, address string) *unlistedFixture {
 	go server.Serve(must.Get(tls.Listen("tcp", address, &tls.Config{GetCertificate: present}))(t))
 	t.Cleanup(func() { server.Close() })
 	return f
+}
+
+// ignoreReloads also shortens the wait for a reload that has no effect. Any other reload keeps the default
+// limit, because its probe can take seconds on a busy machine.
+func (f *unlistedFixture) ignoreReloads(ignores bool) {
+	f.ignoresReload.Store(ignores)
+	f.installer.Outage = 0
+	if ignores {
+		f.installer.Outage = time.Second
+	}
 }
 
 func (f *unlistedFixture) setUnit(name, state string, canReload bool) {
@@ -137,9 +146,9 @@ func TestUnlistedServiceIsReloadedButNeverRestarted(t *testing.T) {
 				Name: "mail", Profile: config.General, Files: config.Files{Folder: "/etc/mail"}, Service: config.Service{Probe: imaps},
 			})
 		}},
-		"ignores the reload": {edit: func(f *unlistedFixture) { f.ignoresReload.Store(true) }, wantCalls: "ReloadUnit", wantLevel: alarm.Warning},
+		"ignores the reload": {edit: func(f *unlistedFixture) { f.ignoreReloads(true) }, wantCalls: "ReloadUnit", wantLevel: alarm.Warning},
 		"reload fails": {edit: func(f *unlistedFixture) {
-			f.ignoresReload.Store(true)
+			f.ignoreReloads(true)
 			f.systemd.Fail("ReloadUnit")
 		}, wantCalls: "ReloadUnit", wantLevel: alarm.Warning},
 		"unit cannot reload": {edit: func(f *unlistedFixture) { f.setUnit(dovecot, "active", false) }, wantLevel: alarm.Warning},
@@ -173,7 +182,7 @@ func TestOutdatedServiceIsReportedUntilItHasNewCertificate(t *testing.T) {
 	}
 	f := newUnlistedFixture(t, "dovecot.service", "127.0.0.1:993")
 	must.OK(t, f.updateState(func(saved *stateFile) { saved.Host = "web3" }))
-	f.ignoresReload.Store(true)
+	f.ignoreReloads(true)
 	f.ca = testca.New(t, "rotated")
 	f.renew()
 	if got := servedAlarm(must.Get(f.Health(t.Context()))(t)); got.Level != alarm.Warning || f.collectCalls() != "" {
@@ -196,7 +205,7 @@ func TestOutdatedServiceIsReportedUntilItHasNewCertificate(t *testing.T) {
 		}
 	}
 
-	f.ignoresReload.Store(false)
+	f.ignoreReloads(false)
 	finishRenewal()
 	got = servedAlarm(must.Get(f.Health(t.Context()))(t))
 	if calls := *f.calls.Load(); strings.Count(calls, "ReloadUnit") != 4 || got.Level != alarm.None {
