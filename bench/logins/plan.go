@@ -4,6 +4,7 @@ package logins
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/rollout"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/wait"
 )
@@ -89,7 +91,12 @@ func (s *server) setUpFleetWithReports(ctx context.Context, count int) (bao *ope
 	var fleetTOML strings.Builder
 	fmt.Fprintf(&fleetTOML, "server = %q\n", s.leader.Address)
 	for i := range count {
+		_, key, err := ed25519.GenerateKey(nil) // these hosts never log in, so the file records their login keys
+		if err != nil {
+			return nil, job, err
+		}
 		fmt.Fprintf(&fleetTOML, "[host.web%d]\ntpm = \"sha256-%064x\"\nnginx = \"web%[1]d.example.test\"\n", i, i)
+		fmt.Fprintf(&fleetTOML, "login_key = %q\n", loginkey.PublicOf(key))
 	}
 	job.OnResult = func(*rollout.Result) {}
 	if job.Fleet, err = file.Parse("fleet.toml", []byte(fleetTOML.String())); err != nil {
