@@ -65,8 +65,8 @@ copy_configuration() {
 
 servers_respond() { "$tenant" -c cvlist >"$work/log" 2>&1 && "$tenant" -c reglist >"$work/log" 2>&1; }
 
-run() {
-	check_machine
+# install_servers installs the images, the configuration, the units and the scripts for $tag. It starts nothing.
+install_servers() {
 	for component in verifier registrar tenant; do
 		fetch_image "$images/keylime_$component:$tag"
 	done
@@ -77,8 +77,18 @@ run() {
 		print_file "$server.container" | put 0644 "$quadlets/$server.container"
 	done
 	systemctl daemon-reload
+}
+
+# start_servers starts both servers, and waits until they respond.
+start_servers() {
 	systemctl start keylime_verifier.service keylime_registrar.service
 	await 180 servers_respond || die "Keylime's servers do not respond: $(tail -n 1 "$work/log")" \
 		"after you have fixed the cause, run the same command again. For their log, run: journalctl -u keylime_verifier -u keylime_registrar"
 	echo "Keylime's verifier and registrar are running."
+}
+
+run() {
+	check_machine
+	install_servers
+	start_servers
 }
