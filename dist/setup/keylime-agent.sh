@@ -29,13 +29,29 @@ check_arguments() {
 	done
 }
 
+# call_ssh ARGUMENT... forwards no SSH agent, X11, Kerberos ticket or port, whatever root's configuration says.
+# No option overrides SendEnv, so ssh does not get the variables that may hold a token.
+call_ssh() (
+	for variable in $(env | grep -Eo '^(BAO|OPENBAO|VAULT)_[A-Z_]*(TOKEN|MFA|HEADERS|PROXY[A-Z_]*)='); do
+		unset "${variable%=}"
+	done
+	exec ssh -T -a -x -k -o ClearAllForwardings=yes "$@"
+)
+
+# print_safely keeps a host's control characters away from the terminal.
+print_safely() { LC_ALL=C tr -d '\r' | LC_ALL=C tr -c '[:print:]\n' '?'; }
+
 # on HOST COMMAND runs a shell command as root on a host.
 on() {
+	exit_code=0
 	if [ "$1" = "$(hostname)" ] || [ "$1" = "$(hostname --fqdn 2>/dev/null)" ]; then
-		sh -c "$2"
+		sh -c "$2" >"$work/stdout" 2>"$work/stderr" || exit_code=$?
 	else
-		ssh "root@$1" "$2"
+		call_ssh "root@$1" "$2" >"$work/stdout" 2>"$work/stderr" || exit_code=$?
 	fi
+	print_safely <"$work/stdout"
+	print_safely <"$work/stderr" >&2
+	return "$exit_code"
 }
 
 # facts_command prints what check_host needs. A Keylime agent in a container shows only by its port.
@@ -51,7 +67,7 @@ check_host() {
 	check_system "$1" <"$work/facts"
 	grep -qx ARCHITECTURE=x86_64 "$work/facts" ||
 		die "Keylime's image exists only for amd64, which $1 is not" "see \"Install Keylime from source\" in $docs/install-keylime.md"
-	verdict=$(sed -n 's/^CHECK=\(install.sh: \)\?//p' "$work/facts" | tr -cd '[:print:]')
+	verdict=$(sed -n 's/^CHECK=\(install.sh: \)\?//p' "$work/facts" | tr -d '\n')
 	if [ "$verdict" = installed ]; then
 		echo "$1: already has the Keylime agent. To change its version, see \"Update to a newer image\" in $docs/install-keylime.md"
 		return

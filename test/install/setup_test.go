@@ -31,7 +31,7 @@ stub dpkg-query 'printf installed'
 stub getent true
 stub uname 'echo x86_64'
 stub ss 'cat listeners 2>/dev/null'
-stub ssh 'exec sh -c "$2"'
+stub ssh 'for command; do :; done; exec sh -c "$command"'
 `
 
 func TestSetupRefusesWithoutChange(t *testing.T) {
