@@ -27,6 +27,8 @@ Commands:
   openbao NAME            Start a new OpenBao on this machine
   keylime-servers         Start Keylime's verifier and registrar on this machine
   keylime-agent HOST...   Install the Keylime agent on hosts, over SSH
+  protect                 Turn on alerts and the copy of the nightly backup
+  restore FILE            Bring a lost machine back from its backup
 
 Run "omen-setup COMMAND --help" for details.
 END
@@ -109,7 +111,7 @@ finish() {
 
 work='' container='' tag='' by_hand=''
 case ${1-} in
-openbao | keylime-servers | keylime-agent)
+openbao | keylime-servers | keylime-agent | protect | restore)
 	# shellcheck source=/dev/null
 	. "$share/setup/$1.sh"
 	shift

@@ -42,7 +42,7 @@ container="systemd,dbus,python3,python3-gpg,rpm,tpm2-tools"
 web="systemd,dbus,apt,ca-certificates,curl,iproute2,nginx-light,openssh-server,openssh-client,sudo,python3,python3-gpg,tpm2-tools"
 services="$container,nginx-light,apache2,haproxy,postgresql,mosquitto"
 # Docker runs crun in a test host, because runc cannot run without cgroups.
-engines="docker.io,docker-cli,docker-compose,iptables,podman,crun,procps"
+engines="docker.io,docker-cli,docker-compose,iptables,podman,crun,procps,sqlite3"
 # The programs with a built-in profile that are not already in $services.
 programs="systemd,dbus,tpm2-tools,lighttpd,lighttpd-mod-openssl,caddy,mosquitto,dovecot-imapd,postfix,bind9,unbound,slapd,redis-server,mariadb-server,docker-registry,cockpit-ws,prometheus,prometheus-node-exporter,nats-server,rabbitmq-server"
 java="systemd,dbus,ca-certificates,curl,nginx-light,default-jre-headless"

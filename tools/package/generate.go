@@ -19,6 +19,8 @@ type generatedFiles struct {
 	manPage, configManPage, troubleshootingManPage, schema, bash, zsh, fish []byte
 
 	manual []file
+	// setup holds the files that omen-setup reads.
+	setup []file
 }
 
 func (b builder) generateAgentFiles(ctx context.Context) (generated generatedFiles, err error) {
@@ -37,6 +39,9 @@ func (b builder) generateOperatorFiles(ctx context.Context) (generated generated
 		return generated, err
 	}
 	if generated.manual, err = b.manualFiles(); err != nil {
+		return generated, err
+	}
+	if generated.setup, err = b.setupFiles(); err != nil {
 		return generated, err
 	}
 	if generated.configManPage, err = b.fleetConfigManPage(); err != nil {

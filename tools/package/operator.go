@@ -5,6 +5,7 @@ package main
 import (
 	"io/fs"
 	"os"
+	"slices"
 
 	"funlab.casa/omen/tools/program"
 )
@@ -18,11 +19,8 @@ func operatorPackage(generated generatedFiles) packageSpec {
 		description: `omen sets up OpenBao for hosts that log in with their TPM. It enrols hosts,
 defines the names in their certificates from one file, and shows their status.
 Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
-		files: append([]file{
+		files: slices.Concat([]file{
 			{path: "/usr/bin/omen-setup", source: "dist/setup/omen-setup.sh", isProgram: true},
-			{path: "/usr/share/omen/setup/openbao.sh", source: "dist/setup/openbao.sh"},
-			{path: "/usr/share/omen/setup/keylime-servers.sh", source: "dist/setup/keylime-servers.sh"},
-			{path: "/usr/share/omen/setup/keylime-agent.sh", source: "dist/setup/keylime-agent.sh"},
 			{path: "/usr/lib/systemd/system/omen-auto-unseal.service", source: "dist/systemd/omen-auto-unseal.service"},
 			{path: "/usr/lib/systemd/system/omen-status.service", source: "dist/systemd/omen-status.service"},
 			{path: "/usr/lib/systemd/system/omen-status.timer", source: "dist/systemd/omen-status.timer"},
@@ -62,7 +60,7 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			{path: "/usr/share/omen/keylime/agent/var-lib-keylime-secure.mount", source: "dist/keylime/agent/var-lib-keylime-secure.mount"},
 			{path: "/usr/share/doc/omen/keylime-units.md", source: "dist/keylime/README.md"},
 			{path: "/usr/share/doc/omen/examples/fleet.toml", source: "dist/fleet.toml"},
-		}, generated.manual...),
+		}, generated.setup, generated.manual),
 		formatFiles: map[string][]file{
 			"deb": {{path: "/usr/share/zsh/vendor-completions/_omen", content: generated.zsh}},
 			"rpm": {{path: "/usr/share/zsh/site-functions/_omen", content: generated.zsh}},
@@ -71,7 +69,7 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			"deb": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/prerm.sh"}, "postrm": {"dist/omen/postrm.sh"}},
 			"rpm": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/preun.sh"}, "postrm": {"dist/omen/postun.sh"}},
 		},
-		recommends:       map[string][]string{"deb": {"openssh-client"}, "rpm": {"openssh-clients"}},
+		recommends:       map[string][]string{"deb": {"openssh-client", "sqlite3"}, "rpm": {"openssh-clients", "sqlite"}},
 		lintianOverrides: "dist/deb/omen.lintian-overrides",
 	}
 }
@@ -89,4 +87,15 @@ func (b builder) manualFiles() (pages []file, err error) {
 		}
 	}
 	return pages, nil
+}
+
+// setupFiles returns the files that omen-setup reads.
+func (b builder) setupFiles() (files []file, err error) {
+	entries, err := fs.ReadDir(os.DirFS(b.SourceDir), "dist/setup")
+	for _, entry := range entries {
+		if entry.Name() != "omen-setup.sh" {
+			files = append(files, file{path: "/usr/share/omen/setup/" + entry.Name(), source: "dist/setup/" + entry.Name()})
+		}
+	}
+	return files, err
 }
