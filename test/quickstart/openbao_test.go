@@ -71,7 +71,7 @@ var firstHostCommands = []string{
 	"ssh root@web3 true",
 	`printf '%s\n' 'server = "https://bao.example.test:8200"' '[host.web3]' 'nginx = ["web3.example.test"]' >fleet.toml`,
 	"omen apply --package omen-agent_*_amd64.deb",
-	"rm ~/.vault-token",
+	`rm "$BAO_TOKEN_PATH"`,
 }
 
 // runThrough runs the guide up to and including the next command that starts with prefix, and
@@ -136,7 +136,7 @@ func TestOpenBaoGuide(t *testing.T) {
 	}
 	g.web.WriteFile("/root/root.pem", g.bao.mustRun(guideEnvironment+"bao read -field=certificate pki_root/cert/ca"))
 	g.web.mustRun("openssl verify -CAfile root.pem -verify_hostname web3.example.test -untrusted /etc/nginx/omen/nginx.pem /etc/nginx/omen/nginx.pem")
-	if files := g.filesWithSecrets(); files != "600 /root/.vault-token" {
+	if files := g.filesWithSecrets(); files != "600 /run/openbao-token" {
 		t.Errorf("files with secrets while logged in:\n%s", files)
 	}
 
@@ -153,7 +153,7 @@ func TestOpenBaoGuide(t *testing.T) {
 
 const (
 	guideAddress     = "export BAO_ADDR=https://bao.example.test:8200; "
-	guideEnvironment = guideAddress + "export BAO_CACERT=/opt/openbao/tls/tls.crt; "
+	guideEnvironment = guideAddress + "export BAO_CACERT=/opt/openbao/tls/tls.crt BAO_TOKEN_PATH=/run/openbao-token; "
 )
 
 // setUpByHand replaces omen-setup with the guide's steps for other systems.
@@ -189,6 +189,8 @@ func TestSetupOfOpenBaoContinuesAfterFailure(t *testing.T) {
 		return g.bao.expect(code, "PATH=/usr/local/bin:$PATH omen-setup openbao bao.example.test", patterns...)
 	}
 
+	g.bao.mustRun("echo 127.0.0.1 openbao >>/etc/hosts && echo operator init >fail-at")
+	g.bao.expect(1, "PATH=/usr/local/bin:$PATH omen-setup openbao openbao", "Initializing OpenBao")
 	run("operator init", 1, "run the same command again")
 	g.bao.mustRun("systemctl restart openbao.service")
 	g.web.expect(0, `! curl -sSk -X PUT -d '{"secret_shares":1,"secret_threshold":1}' https://bao:8200/v1/sys/init`, "^curl: .(55|56|35|16).")
@@ -199,9 +201,14 @@ func TestSetupOfOpenBaoContinuesAfterFailure(t *testing.T) {
 	}
 	g.bao.mustRun("systemctl stop openbao.service && mkdir unused && mv /opt/openbao/data/* unused/")
 	g.secrets = slices.Concat(lost[1:], initSecretsPattern.FindStringSubmatch(run("never", 0, "Unseal Key 1", "root is logged in"))[1:])
-	if files := g.filesWithSecrets(); files != "600 /root/.vault-token" {
+	if files := g.filesWithSecrets(); files != "600 /run/openbao-token" {
 		t.Errorf("files with secrets, where /root/calls has the arguments and the environment of bao:\n%s", files)
 	}
+
+	g.bao.mustRun("useradd -m ops")
+	g.bao.expect(0, `runuser -l ops -c 'bao status && echo "path=$BAO_TOKEN_PATH"'`, "(?m)^path=$")
+	g.bao.expect(1, "runuser -l ops -c 'cat /opt/openbao/tls/tls.key'", "Permission denied")
+	g.bao.expect(1, "omen-setup openbao openbao", "already set up, with the name bao.example.test")
 
 	const invocation = "systemctl show --value --property=InvocationID openbao.service"
 	before := g.bao.mustRun(invocation)
