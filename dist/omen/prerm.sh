@@ -14,3 +14,8 @@ if [ "$1" = remove ] && [ -e /etc/omen/backup.env ] && [ -d /run/systemd/system 
 	# A timer that cannot be stopped must not prevent the removal.
 	deb-systemd-invoke stop omen-backup.timer >/dev/null || true
 fi
+if [ "$1" = remove ] && [ -L /etc/systemd/system/timers.target.wants/omen-audit-log.timer ] && [ -d /run/systemd/system ]; then
+	# A timer that cannot be stopped must not prevent the removal.
+	deb-systemd-invoke stop omen-audit-log.timer >/dev/null || true
+	echo "omen: Nothing limits the size of OpenBao's audit log in /var/log/openbao any more. A full disk stops OpenBao." >&2
+fi
