@@ -51,28 +51,24 @@ func (f *pemFiles) Decode(ctx *kong.DecodeContext) error {
 	return nil
 }
 
-// join returns the certificates of all files as one text, and warns about each empty file. It converts the
-// files of a repeated flag to PEM one by one. Otherwise a parser could skip a file in another format as if
-// it were a comment.
+// join returns the certificates of all files as plain PEM, and warns about each empty file. It converts the
+// files one by one. Otherwise a parser could skip a file in another format as if it were a comment.
 func (f pemFiles) join(flag string, warnings io.Writer) (string, error) {
-	var filled pemFiles
+	var joined strings.Builder
 	for _, file := range f {
-		if strings.TrimSpace(pemutil.Normalize(file.content)) == "" {
+		text := pemutil.Normalize(file.content)
+		if strings.TrimSpace(text) == "" {
 			termsafe.Fprintf(warnings, "warning: %s %s adds no certificate, because the file is empty\n", flag, file.path)
 			continue
 		}
-		filled = append(filled, file)
-	}
-	if len(f) == 1 && len(filled) == 1 {
-		return string(filled[0].content), nil
-	}
-	var text strings.Builder
-	for _, file := range filled {
 		certificates, err := pemutil.ParseCertificates(file.content)
 		if err != nil {
 			return "", fmt.Errorf("read %s %s: %w", flag, file.path, err)
 		}
-		text.WriteString(x509util.EncodePEM(certificates...))
+		if strings.Count(text, "-----END ") > len(certificates) { // the parser took that certificate for a comment
+			return "", fmt.Errorf("read %s %s: a certificate lacks its line -----BEGIN CERTIFICATE-----", flag, file.path)
+		}
+		joined.WriteString(x509util.EncodePEM(certificates...))
 	}
-	return text.String(), nil
+	return joined.String(), nil
 }

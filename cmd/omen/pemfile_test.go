@@ -34,8 +34,9 @@ func TestInitRejectsOversizedFiles(t *testing.T) {
 
 func TestInitPEMInputSources(t *testing.T) {
 	dir := t.TempDir()
-	must.OK(t, os.WriteFile(dir+"/root.pem", []byte("root"), 0o600))
-	must.OK(t, os.WriteFile(dir+"/input", []byte("virtual"), 0o600))
+	root, virtual := testca.New(t, "root").RootPEM, testca.New(t, "virtual").RootPEM
+	must.OK(t, os.WriteFile(dir+"/root.pem", root, 0o600))
+	must.OK(t, os.WriteFile(dir+"/input", virtual, 0o600))
 	input, err := os.Open(dir + "/input")
 	must.OK(t, err)
 	defer input.Close()
@@ -43,7 +44,7 @@ func TestInitPEMInputSources(t *testing.T) {
 	os.Stdin = input
 
 	options := must.Get(parseInit(t, "--pki-root", dir+"/root.pem", "--virtual-roots", "-").options(io.Discard))(t)
-	if options.PKIRoot != "root" || options.VirtualRoots != "virtual" {
+	if options.PKIRoot != string(root) || options.VirtualRoots != string(virtual) {
 		t.Errorf("read %q and %q", options.PKIRoot, options.VirtualRoots)
 	}
 }
@@ -63,6 +64,7 @@ func TestInitUsesEveryPEMFile(t *testing.T) {
 	for name, content := range map[string]string{
 		"a": a, "b": b, "commented": "# a\n" + a, "no-newline": strings.TrimSpace(a), "der": string(block.Bytes),
 		"windows": "\ufeff" + strings.ReplaceAll(b, "\n", "\r\n"), "empty": "", "blank": "\r\n", "bom": "\ufeff", "text": "Permission denied\n",
+		"cut": a[2:] + b,
 	} {
 		must.OK(t, os.WriteFile(name, []byte(content), 0o600))
 	}
@@ -70,7 +72,11 @@ func TestInitUsesEveryPEMFile(t *testing.T) {
 		want, wantWarning string
 		wantErr           bool
 	}{
-		"commented":          {want: "# a\n" + a},
+		"commented":          {want: a},
+		"windows":            {want: b},
+		"der":                {want: b},
+		"text":               {wantErr: true},
+		"cut":                {wantErr: true},
 		"a b":                {want: a + b},
 		"no-newline windows": {want: a + b},
 		"a der":              {want: a + b},

@@ -25,6 +25,7 @@ func (c *checker) checkListeners() {
 		}
 		for _, result := range results {
 			c.checkListener(d, result, level)
+			c.checkPinnedListener(d, result)
 		}
 	}
 	if len(c.documents) == 0 {
@@ -73,6 +74,21 @@ func (c *checker) checkListener(d *document, r snapshot.Probe, level Level) {
 		c.addGlobalFinding(NotChecked, StepConnect, d.hosts, "This machine cannot reach the published address %s: %v.", r.Address, r.Err).
 			withHint(`Check from a machine that can reach it. If the address is obsolete, publish the current ones with "omen init --address".`)
 	}
+}
+
+// checkPinnedListener reports a listener that hosts verify only by its own certificate.
+func (c *checker) checkPinnedListener(d *document, r snapshot.Probe) {
+	if !openbao.IsPinned(r.Chain) {
+		return
+	}
+	const message = "Hosts trust the listener certificate at %s itself, but not its CA %q. They stop renewing when that certificate is renewed."
+	f := c.addGlobalFinding(Problem, StepConnect, d.hosts, message, r.Address, r.Chain[0].Issuer.CommonName)
+	isStillPublished := slices.ContainsFunc(c.Listeners[c.current.Digest], func(p snapshot.Probe) bool { return openbao.IsPinned(p.Chain) })
+	if isStillPublished {
+		f.withHint(`Put the root CA of that certificate into a file. Then run "omen init --listener-ca FILE" and "omen apply".`)
+		return
+	}
+	f.withCommand(runline.Apply())
 }
 
 // isWithdrawn reports whether the current join document is known, and lacks an address.

@@ -38,7 +38,7 @@ type Listener struct {
 
 // ProbeListener connects to an address as a host with this join document would: with TLS 1.3, the
 // document's CAs and server name, and neither a token nor a client certificate. If several chains
-// verify, it returns the chain that stays valid longest.
+// verify, it prefers one that ends in a CA, and then the one that stays valid longest.
 func ProbeListener(ctx context.Context, address string, document *joindoc.Document) (Listener, error) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(document.ServerCA))
@@ -75,7 +75,11 @@ func ProbeListener(ctx context.Context, address string, document *joindoc.Docume
 	if proxy, _ := transport.Proxy(request); proxy == nil && isMeantForOthers && peer.Addr().IsLoopback() {
 		listener.LoopbackOnly = !dial.ListensBeyondLoopback(ctx, peer.Port())
 	}
-	for _, chain := range response.TLS.VerifiedChains {
+	chains := ChainsToCAs(response.TLS.PeerCertificates, document.ServerCAs())
+	if len(chains) == 0 {
+		chains = response.TLS.VerifiedChains
+	}
+	for _, chain := range chains {
 		if listener.Chain == nil || FirstToExpire(chain).NotAfter.After(FirstToExpire(listener.Chain).NotAfter) {
 			listener.Chain = chain
 		}

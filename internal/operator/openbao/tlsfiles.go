@@ -3,12 +3,14 @@
 package openbao
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/openbao/openbao/api/v2"
+	"golang.org/x/sys/unix"
 )
 
 const maxTLSFileSize = 16 << 20
@@ -26,6 +28,14 @@ func checkTLSFiles() error {
 		}
 	}
 	return nil
+}
+
+// unreadableCAHint returns a hint if the caller may not read the file in BAO_CACERT.
+func unreadableCAHint() string {
+	if err := unix.Access(api.ReadBaoVariable(api.EnvVaultCACert), unix.R_OK); !errors.Is(err, fs.ErrPermission) {
+		return ""
+	}
+	return `set BAO_CACERT to a copy of that file that you can read, or work in root's login shell, which "sudo -i" opens`
 }
 
 // filesBelow returns root and, if it is a directory, all paths below it.

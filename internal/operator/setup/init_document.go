@@ -22,7 +22,6 @@ func (i *initializer) planDocument() {
 	d.Namespace = strings.Trim(i.Bao.Namespace, "/")
 	d.TLSServerName = openbao.ServerName()
 	d.ServerCA = i.serverCA()
-	i.notePinnedListeners()
 	if len(i.newRootMounts) == 0 {
 		_, err := d.Encode()
 		i.Bao.Fail(err)

@@ -4,11 +4,13 @@ package setup
 
 import (
 	"bytes"
+	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
 
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/pemutil"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -46,19 +48,27 @@ func (i *initializer) serverCA() string {
 	return x509util.EncodePEM(cas...)
 }
 
-// notePinnedListeners warns if hosts will trust a listener's certificate, but no CA. That happens if
-// BAO_CACERT contains the certificate itself, as certbot's fullchain.pem does.
-func (i *initializer) notePinnedListeners() {
-	if slices.ContainsFunc(i.desired.ServerCAs(), func(c *x509.Certificate) bool { return c.IsCA }) {
-		return
+// chainsForHosts returns the chains by which hosts are to verify the listener at an address. If BAO_CACERT has
+// the listener's own certificate, as certbot's fullchain.pem does, the CA must come from --listener-ca or be
+// published already. Hosts that trusted only the certificate would all fail at its next renewal.
+func (i *initializer) chainsForHosts(address string, connection tls.ConnectionState) [][]*x509.Certificate {
+	if !slices.ContainsFunc(connection.VerifiedChains, openbao.IsPinned) {
+		return connection.VerifiedChains
 	}
-	for _, chain := range i.listenerChains {
-		if leaf := chain[0]; !bytes.Equal(leaf.RawSubject, leaf.RawIssuer) {
-			i.Notef(`hosts stop renewing when OpenBao's certificate is renewed, because BAO_CACERT has that certificate itself. ` +
-				`Point BAO_CACERT at a file with only its root CA, and run the same command again`)
-			return
+	published := i.current.ServerCAs()
+	for _, cas := range [][]*x509.Certificate{i.listenerCAsFromFlag(), published} {
+		if chains := openbao.ChainsToCAs(connection.PeerCertificates, cas); len(chains) > 0 {
+			return chains
 		}
 	}
+	leaf := connection.PeerCertificates[0]
+	if !slices.ContainsFunc(published, leaf.Equal) { // "omen status" reports a published leaf, which must not block other repairs
+		i.Bao.Failf("put the root CA of that certificate into a file, and run the same command again with --listener-ca FILE. "+
+			"The listener must send any intermediate CA, from its tls_cert_file",
+			"BAO_CACERT has the certificate of the listener at %s instead of its root CA, so hosts would stop renewing when %q renews that certificate",
+			address, leaf.Issuer.CommonName)
+	}
+	return connection.VerifiedChains
 }
 
 // listenerCAsFromFlag parses and validates the certificates given with --listener-ca.
@@ -73,8 +83,7 @@ func (i *initializer) listenerCAsFromFlag() []*x509.Certificate {
 		bao.Fail(fmt.Errorf("it has %d certificates, but at most %d are allowed", len(cas), maxListenerCAs))
 	}
 	for _, ca := range cas {
-		selfSigned := bytes.Equal(ca.RawSubject, ca.RawIssuer)
-		if !ca.IsCA && !selfSigned {
+		if !ca.IsCA && !x509util.IsSelfSigned(ca) {
 			bao.Fail(fmt.Errorf("%q is not a CA. Use the certificate of its issuer, %q", x509util.CommonName(ca), ca.Issuer.CommonName))
 		}
 		if isExpired(ca) {

@@ -119,10 +119,10 @@ func TestInitTrustsOnlyRequestedTPMs(t *testing.T) {
 			f.config["builtin_roots"] = false
 			f.config["hardware_roots"] = "PEM"
 		}, noSteps, ""},
-		"virtual roots": {func(f *initFixture) { f.opts.VirtualRoots = "PEM" }, "virtual_roots=PEM", "way_in"},
+		"virtual roots": {func(f *initFixture) { f.opts.VirtualRoots = f.root.pem() }, "virtual_roots=", "way_in"},
 		"virtual machines are admitted already": {func(f *initFixture) {
-			f.opts.VirtualRoots = "PEM"
-			f.config["virtual_roots"] = "PEM"
+			f.opts.VirtualRoots = f.root.pem()
+			f.config["virtual_roots"] = f.root.pem()
 			f.Set("auth/tpm/role/omen", openbao.Fields{"way_in": "pending", "ek_classes": []string{"virtual"}})
 		}, noSteps, ""},
 		"no role":         {func(f *initFixture) { f.Set("auth/tpm/role/omen", nil) }, "way_in=pending", "virtual"},
@@ -238,30 +238,6 @@ func TestInitRejectsShortLivedListenerFromOwnCA(t *testing.T) {
 		i.defaultChains = map[string][]*x509.Certificate{"pki_int": {f.signer.Certificate}}
 		i.checkListeners()
 		baostub.CheckText(t, describePlan(i.Plan), want, "")
-	}
-}
-
-func TestInitWarnsIfHostsTrustOnlyListenersCertificate(t *testing.T) {
-	f := newFixture(t)
-	asLeaf := func(c *x509.Certificate) { *c = x509.Certificate{SerialNumber: c.SerialNumber, Subject: c.Subject} }
-	issued := f.newCA("issued", &f.root, asLeaf)
-	selfSigned := f.newCA("self-signed", nil, asLeaf)
-	for name, tc := range map[string]struct {
-		leaf      testCA
-		published string
-		wantNotes int
-	}{
-		"only the leaf": {issued, issued.pem(), 1},
-		"also its root": {issued, issued.pem() + f.root.pem(), 0},
-		"self-signed":   {selfSigned, selfSigned.pem(), 0},
-	} {
-		i := &initializer{Plan: &plan.Plan{Bao: f.Client.Child()}}
-		i.listenerChains = [][]*x509.Certificate{{tc.leaf.Certificate}}
-		i.desired.ServerCA = tc.published
-		i.notePinnedListeners()
-		if len(i.Notes) != tc.wantNotes {
-			t.Errorf("%s: got the notes %q", name, i.Notes)
-		}
 	}
 }
 

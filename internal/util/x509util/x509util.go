@@ -63,3 +63,8 @@ func AltNames(cert *x509.Certificate) []string {
 func IsSelfSignedCA(c *x509.Certificate) bool {
 	return c.IsCA && bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(c) == nil
 }
+
+// IsSelfSigned reports whether c is signed with its own key. Unlike [IsSelfSignedCA], it accepts a leaf.
+func IsSelfSigned(c *x509.Certificate) bool {
+	return bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+}
