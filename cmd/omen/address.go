@@ -14,7 +14,7 @@ func (s *session) explainUnsetAddress(err error) error {
 	case openbao.FailedAtDefaultAddress(err):
 		return openbao.UnsetAddressError(err, s.serverInFile())
 	case openbao.LacksAddressAndToken(err):
-		return openbao.NewShellError(err, s.serverInFile())
+		return openbao.NewShellError(s.serverInFile())
 	}
 	return err
 }

@@ -8,8 +8,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"os"
 	"strings"
 	"time"
+
+	"github.com/openbao/openbao/api/v2"
+	"golang.org/x/net/http/httpproxy"
 
 	"funlab.casa/omen/internal/util/dial"
 	"funlab.casa/omen/internal/util/errhint"
@@ -64,6 +68,8 @@ func (s AddressSource) hint(err error) string {
 		return "set BAO_CACERT to the file with the CA of OpenBao's certificate. If it already is, the listener may lack an intermediate: append that to tls_cert_file"
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "the listener at the address in " + s.Name + " has no TLS. " + plainHTTPHint
+	case isRequest && proxyHint(request.URL) != "":
+		return proxyHint(request.URL)
 	case isRequest && request.Timeout():
 		return "OpenBao is reachable but slow. Check its load, or allow more time with BAO_CLIENT_TIMEOUT, such as 5m"
 	case errors.As(err, new(*dial.LookupError)):
@@ -74,6 +80,34 @@ func (s AddressSource) hint(err error) string {
 		return "check that OpenBao is running, and that the address in " + s.Name + " is right"
 	}
 	return ""
+}
+
+// proxyHint returns the hint for a request that went to a proxy, or "" for a direct request. It leaves out
+// the variable's value, which can contain a password.
+func proxyHint(address string) string {
+	target, err := url.Parse(address)
+	if err != nil || target.Scheme != "https" { // a Unix socket has no proxy
+		return ""
+	}
+	const otherwise = ". Otherwise, check that the proxy allows this address, and that OpenBao is running"
+	for _, variable := range []string{api.EnvVaultProxyAddr, api.EnvHTTPProxy} {
+		if api.ReadBaoVariable(variable) != "" {
+			return "the request went to the proxy in " + variable + ". To connect directly, unset that variable" + otherwise
+		}
+	}
+	if proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(target); proxy == nil { // the client fails on the same error
+		return ""
+	}
+	return "the request went to the proxy in " + spellingInUse("HTTPS_PROXY") + ". To connect directly, add " +
+		target.Hostname() + " to " + spellingInUse("NO_PROXY") + otherwise
+}
+
+// spellingInUse returns the name of a proxy variable, in lower case if only that spelling is set.
+func spellingInUse(variable string) string {
+	if lower := strings.ToLower(variable); os.Getenv(variable) == "" && os.Getenv(lower) != "" {
+		return lower
+	}
+	return variable
 }
 
 // ValidityHint returns the hint for a certificate in the listener's chain that has expired or is

@@ -3,7 +3,9 @@
 package openbao
 
 import (
+	"errors"
 	"net"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -50,6 +52,28 @@ func TestClosedConnectionHintNamesLoadBalancer(t *testing.T) {
 		must.OK(t, listener.Close())
 		if hint := hintFor(address); !strings.HasSuffix(hint, "BAO_ADDR is right") {
 			t.Errorf("the hint for a refused connection is %q", hint)
+		}
+	}
+}
+
+func TestHintNamesProxyWithoutItsPassword(t *testing.T) {
+	const proxy = "http://user:hunter2@proxy.example.test:3128"
+	failure := &url.Error{Op: "Get", URL: "https://bao.example.test:8200/v1/sys/seal-status", Err: errors.New("refused")}
+	for name, tc := range map[string]struct {
+		variables map[string]string
+		want      string
+	}{
+		"no proxy":   {nil, "BAO_ADDR is right"},
+		"upper case": {map[string]string{"HTTPS_PROXY": proxy}, "in HTTPS_PROXY. To connect directly, add bao.example.test to NO_PROXY."},
+		"lower case": {map[string]string{"https_proxy": proxy, "no_proxy": "localhost"}, "in https_proxy. To connect directly, add bao.example.test to no_proxy."},
+		"exempt":     {map[string]string{"https_proxy": proxy, "no_proxy": ".example.test"}, "BAO_ADDR is right"},
+		"bao's own":  {map[string]string{"BAO_PROXY_ADDR": proxy, "no_proxy": ".example.test"}, "in BAO_PROXY_ADDR. To connect directly, unset"},
+	} {
+		for _, variable := range []string{"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "BAO_PROXY_ADDR"} {
+			t.Setenv(variable, tc.variables[variable])
+		}
+		if hint := environmentAddress.hint(failure); !strings.Contains(hint, tc.want) || strings.Contains(hint, "hunter2") {
+			t.Errorf("%s: the hint is %q", name, hint)
 		}
 	}
 }

@@ -18,7 +18,11 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-const maxTokenSize = 64 << 10
+const (
+	loginHint     = `run "bao login", or set BAO_TOKEN`
+	maxTokenSize  = 64 << 10
+	tokenFileName = ".vault-token" // bao uses Vault's file name
+)
 
 var errNoToken = errors.New("no token for OpenBao")
 
@@ -37,14 +41,22 @@ func savedToken(ctx context.Context, address string) (string, error) {
 	}
 	if config.Helper != "" {
 		text, err = runTokenHelper(ctx, config.Helper, address)
-	} else if text, err = readUserFile(api.EnvTokenPath, ".vault-token"); err != nil { // bao uses Vault's file name
-		err = fmt.Errorf(`read the token that "bao login" saved: %w`, err)
+	} else if text, err = readUserFile(api.EnvTokenPath, tokenFileName); err != nil {
+		err = errhint.Errorf(unreadableTokenHint(err), `read the token that "bao login" saved: %w`, err)
 	}
 	text = strings.TrimSpace(text)
 	if err == nil && text == "" {
-		err = errhint.Errorf(`run "bao login", or set BAO_TOKEN`, "%w", errNoToken)
+		err = errhint.Errorf(currentShell().tokenStep()+loginHint, "%w", errNoToken)
 	}
 	return text, err
+}
+
+// unreadableTokenHint explains a token file that belongs to another user, as after "su" from root's shell.
+func unreadableTokenHint(err error) string {
+	if errors.Is(err, os.ErrPermission) && api.ReadBaoVariable(api.EnvTokenPath) != "" {
+		return "BAO_TOKEN_PATH must name a file of your own. To use the default file in your home directory, unset that variable"
+	}
+	return ""
 }
 
 // readUserFile reads the file that an environment variable names, or else the file with the given
@@ -54,6 +66,11 @@ func readUserFile(variable, name string) (string, error) {
 	if home, err := os.UserHomeDir(); path == "" && err == nil {
 		path = filepath.Join(home, name)
 	}
+	return readSmallFile(path)
+}
+
+// readSmallFile returns "" if the file does not exist.
+func readSmallFile(path string) (string, error) {
 	file, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil

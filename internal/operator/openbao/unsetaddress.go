@@ -34,9 +34,9 @@ func isAddressUnset() bool {
 func LacksAddressAndToken(err error) bool { return errors.Is(err, errNoToken) && isAddressUnset() }
 
 // NewShellError explains an error for which [LacksAddressAndToken] is true. "bao login" needs the address too.
-func NewShellError(err error, server string) error {
+func NewShellError(server string) error {
 	_, statErr := os.Stat(dial.PackagedCertFile)
-	return errhint.Errorf(exportHint(server, statErr == nil)+"\nThen "+errhint.Of(err), "BAO_ADDR is not set, and there is %w", errNoToken)
+	return errhint.Errorf(currentShell().addressStep(exportHint(server, statErr == nil))+"\nThen "+loginHint, "BAO_ADDR is not set, and there is %w", errNoToken)
 }
 
 // UnsetAddressError explains an error for which [FailedAtDefaultAddress] is true. server is the address
@@ -45,7 +45,8 @@ func UnsetAddressError(err error, server string) error {
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err
 	}
-	return errhint.Errorf(exportHint(server, presentsPackagedCert(err)), "BAO_ADDR is not set, and omen cannot %w", &Error{Verb: "use the default address", Path: defaultAddress, Err: err})
+	hint := currentShell().addressStep(exportHint(server, presentsPackagedCert(err)))
+	return errhint.Errorf(hint, "BAO_ADDR is not set, and omen cannot %w", &Error{Verb: "use the default address", Path: defaultAddress, Err: err})
 }
 
 func exportHint(server string, hasPackagedCert bool) string {
