@@ -20,6 +20,7 @@ func (*auditCommand) Help() string {
 	return `Finds hosts and users that could get a certificate in another host's name, PKI roles that allow more than
 they list, and hosts that share an identity. It also finds CAs that expire soon, roots that another token
 could replace, OpenBao nodes without the plugin, and a plugin binary that no longer matches its checksum.
+If you are logged in with a root token, it notes whether your token file keeps that token on disk.
 
 It changes nothing, and exits with code 10 if it finds anything. Your token must be allowed to read all
 policies, PKI roles and identities.`

@@ -16,11 +16,21 @@ func Fleet(bao *openbao.Client, isShared func(name string) bool) Result {
 	child := bao.Child()
 	result := Run(child, isShared)
 	if openbao.IsPluginNotLoaded(child.Err()) {
-		return auditWithoutPlugin(bao, isShared)
+		return noteRootToken(bao, auditWithoutPlugin(bao, isShared))
 	}
 	bao.Fail(child.Err())
 	if err := bao.CheckPKI(); err != nil && !openbao.IsPluginNotLoaded(err) { // a plugin that is not loaded has its own finding
 		result.Findings = append(result.Findings, Finding{Kind: KindCA, Text: err.Error(), Hint: errhint.Of(err)})
+	}
+	return noteRootToken(bao, result)
+}
+
+// noteRootToken adds a note for each of the caller's files that keeps a root token on disk. It is not a
+// finding, because it concerns this machine, and the token may be the site's only way to administer OpenBao.
+func noteRootToken(bao *openbao.Client, result Result) Result {
+	for _, path := range bao.RootTokenFiles() {
+		result.Notes = append(result.Notes, path+" keeps a root token on disk, so a backup of this machine gives full access to OpenBao. "+
+			"Once you have the token in a safe place, delete that file. To keep later logins in memory, set BAO_TOKEN_PATH to a file on a tmpfs, such as /run/openbao-token for root")
 	}
 	return result
 }

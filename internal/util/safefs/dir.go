@@ -144,7 +144,7 @@ func setOwnerAndMode(file *os.File, mode uint32, uid, gid int) error {
 func (d *Dir) InMemory() (bool, error) {
 	var stat unix.Statfs_t
 	err := unix.Fstatfs(d.FD(), &stat)
-	return stat.Type == unix.TMPFS_MAGIC || stat.Type == unix.RAMFS_MAGIC, pathError("statfs", d.path, err)
+	return isMemoryFileSystem(&stat), pathError("statfs", d.path, err)
 }
 
 // Names returns the sorted names of the directory's entries.
