@@ -61,7 +61,7 @@ func printCAs(w io.Writer, a setup.CAStatus) {
 	if len(root.Domains) == 0 {
 		termsafe.Fprintf(w, "\tAnyone who controls OpenBao can impersonate any website to clients that trust this root. See \"Limit the root to your domains\" in /usr/share/doc/omen/docs/cas.md.\n")
 	}
-	printRootTrust(w, a.Hosts)
+	printRootTrust(w, a.Hosts, root)
 	for _, s := range a.UnlistedRoots {
 		printUnlistedRoot(w, s)
 	}
@@ -91,7 +91,7 @@ func describeCA(ca setup.CA) (phrases []string) {
 	return phrases
 }
 
-func printRootTrust(w io.Writer, t setup.RootTrust) {
+func printRootTrust(w io.Writer, t setup.RootTrust, root setup.CA) {
 	label := "hosts:"
 	printLine := func(hosts []string, format string) {
 		if len(hosts) > 0 {
@@ -100,7 +100,11 @@ func printRootTrust(w io.Writer, t setup.RootTrust) {
 		}
 	}
 	printLine(t.System, "in the system trust store on %s")
-	printLine(t.Agent, "not in the system trust store on %s. To add it, set trust = true in fleet.toml")
+	advice := "To add it, set trust = true in fleet.toml"
+	if len(root.Domains) == 0 { // the plan refuses trust = true
+		advice = "Before you add it, limit the root to your domains"
+	}
+	printLine(t.Agent, "not in the system trust store on %s. "+advice)
 	printLine(t.Neither, "not trusted on %s")
 	printLine(t.Unreported, "unknown on %s (not reported)")
 }
