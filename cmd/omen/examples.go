@@ -206,3 +206,15 @@ func (*checkPolicyCommand) Examples() []clidoc.Example {
 func (*settingsCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{{Purpose: "Print the file for omen-agent join --settings", Command: "omen settings web3"}}
 }
+
+func (*backupSetupCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{{Purpose: "Make the nightly backup save this machine's files too", Command: "omen backup setup"}}
+}
+
+func (*backupRunCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{{Purpose: "Save a backup here, and copy it to another machine", Command: "omen backup run --copy /usr/local/bin/copy-backup"}}
+}
+
+func (*backupDecryptCommand) Examples() []clidoc.Example {
+	return []clidoc.Example{{Purpose: "Print the files of an archive, for tar", Command: "omen backup decrypt omen-bao-20270108T023000Z.zip"}}
+}

@@ -38,6 +38,9 @@ type Client struct {
 
 	source AddressSource // origin of Address; the zero value means BAO_ADDR
 
+	// route, if set, adjusts the configuration for every address. See [ConnectOnLoopback].
+	route func(*api.Config) error
+
 	api    *api.Client
 	ctx    context.Context
 	cancel context.CancelCauseFunc

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// A Job saves one backup of a machine.
+type Job struct {
+	Machine
+	Dir     string                 // absolute path of the directory for the backups
+	Connect func() *openbao.Client // not called on a machine without OpenBao
+	CAFile  string                 // the file that verifies OpenBao's listener; empty for the system's CAs
+	// CopyProgram, if set, runs once for each new file. It gets the file's path.
+	CopyProgram string
+	Output      io.Writer // for the copy program
+	Now         time.Time
+}
+
+// A Result lists what a job has done.
+type Result struct {
+	Files   []string `json:"files"` // the snapshot is last
+	Copied  bool     `json:"copied"`
+	LeftOut []string `json:"left_out,omitempty"`
+}
+
+// Run saves and copies a backup, and then deletes old backups. If only the archive fails, in part or whole, Run
+// still saves and copies the rest, and returns an error at the end.
+func (j Job) Run(ctx context.Context) (result Result, err error) {
+	lock := flock.New(j.Dir, flock.SetFlag(os.O_RDONLY))
+	if _, err := lock.TryLockContext(ctx, time.Second); err != nil {
+		return result, fmt.Errorf("lock %s: %w", j.Dir, err)
+	}
+	defer func() { _ = lock.Close() }() // the end of the process releases it too
+
+	var keys *machineKeys
+	var archiveErr error
+	if j.IsSetUp() {
+		if keys, err = j.readKeys(); err != nil {
+			archiveErr = errhint.Errorf(setupHint, "read the backup's keys: %w", err)
+		}
+	}
+	manifest := &Manifest{Machine: j.Name, Time: j.Now.UTC().Truncate(time.Second)}
+	var snapshot []string
+	if keys == nil || keys.HasOpenBao {
+		path, err := j.saveSnapshot(manifest, keys)
+		if errors.Is(err, errSnapshotLacksKey) {
+			keys, archiveErr = nil, err
+		} else if err != nil {
+			return result, errors.Join(archiveErr, err)
+		}
+		snapshot = []string{path}
+	}
+	if keys != nil {
+		result.Files, archiveErr = j.saveArchive(ctx, manifest, keys)
+	}
+	result.Files = append(result.Files, snapshot...)
+	result.LeftOut = manifest.LeftOut
+	if len(result.Files) == 0 {
+		return result, archiveErr
+	}
+	if err := j.copyFiles(ctx, result.Files); err != nil {
+		return result, errors.Join(archiveErr, err)
+	}
+	result.Copied = j.CopyProgram != ""
+	pruneErr := prune(j.Dir, j.Name, j.Now)
+	return result, errors.Join(archiveErr, pruneErr)
+}
+
+// errSnapshotLacksKey occurs after a restore of a snapshot from before the key.
+var errSnapshotLacksKey = errors.New("OpenBao no longer has the key of this machine's backups, so only the snapshot was saved") //nolint:staticcheck // OpenBao is a name
+
+func (j Job) saveSnapshot(manifest *Manifest, keys *machineKeys) (path string, err error) {
+	bao := j.Connect().WithNamespace("")
+	status := bao.SealStatus()
+	if status.Storage != "" && status.Storage != "raft" {
+		return "", errhint.Errorf(`see "Back up without Raft" in /usr/share/doc/omen/docs/outages.md`,
+			"OpenBao's storage type is %s, but only integrated storage (Raft) has snapshots", status.Storage)
+	}
+	bao.Apply(openbao.Write("auth/token/renew-self", nil))
+	keyID := ""
+	if keys != nil {
+		keyID = keys.KeyID
+	}
+	var facts snapshotFacts
+	path, err = j.save(snapshotName(manifest.Time), func(file *os.File) (err error) {
+		bao.SaveSnapshot(file)
+		if err := bao.Err(); err != nil {
+			return fmt.Errorf("save a snapshot: %w", err)
+		}
+		facts, err = inspectSnapshot(file.Name(), keyID)
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	if keys != nil && !facts.hasKey {
+		return path, errhint.Errorf(setupHint, "%w", errSnapshotLacksKey)
+	}
+	manifest.OpenBao = &OpenBaoPart{SnapshotSHA256: facts.sha256, Seal: status.Seal, Address: bao.Address, CAFile: j.CAFile}
+	return path, nil
+}
+
+// saveArchive returns the archive's path, if it has saved one. That archive lacks a part if err is not nil.
+func (j Job) saveArchive(ctx context.Context, manifest *Manifest, keys *machineKeys) (paths []string, err error) {
+	c := &collector{Machine: j.Machine, manifest: manifest}
+	path, err := j.save(archiveName(j.Name, manifest.Time), func(file *os.File) error {
+		buffer := bufio.NewWriterSize(file, 1<<20)
+		err := writeArchive(buffer, keys, manifest, func(files *tar.Writer) error {
+			c.collect(ctx, files)
+			return ctx.Err()
+		})
+		if err != nil {
+			return err
+		}
+		return buffer.Flush()
+	})
+	if err != nil {
+		return nil, fmt.Errorf("save the machine's files: %w", err)
+	}
+	return []string{path}, errors.Join(c.failures...)
+}
+
+// save creates a file in the job's directory. The file gets its name only when it is complete.
+func (j Job) save(name string, write func(*os.File) error) (path string, err error) {
+	temporary := filepath.Join(j.Dir, "incomplete")
+	file, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	defer func() {
+		removeErr := safefs.IgnoreNotExist(os.Remove(temporary))
+		err = errors.Join(err, removeErr)
+	}()
+	if err := write(file); err != nil {
+		return "", err
+	}
+	if err := file.Sync(); err != nil {
+		return "", err
+	}
+	path = filepath.Join(j.Dir, name)
+	return path, os.Rename(temporary, path)
+}
+
+// copyFiles continues after a failure, because the snapshot is worth having without the archive.
+func (j Job) copyFiles(ctx context.Context, paths []string) error {
+	if j.CopyProgram == "" {
+		return nil
+	}
+	var failures []error
+	for _, path := range paths {
+		command := exec.CommandContext(ctx, j.CopyProgram, path)
+		command.Stdout, command.Stderr = j.Output, j.Output
+		command.WaitDelay = time.Second
+		// A background child of a program that has succeeded may keep its output open.
+		if err := command.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+			failures = append(failures, fmt.Errorf("copy %s with %s: %w", path, j.CopyProgram, err))
+		}
+	}
+	return errors.Join(failures...)
+}

@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+const (
+	// VerifierDatabase is the verifier's file in [KeylimeData].
+	VerifierDatabase  = "cv_data.sqlite"
+	registrarDatabase = "reg_data.sqlite"
+
+	keylimeDataDir = "/var/lib/keylime" // on the host, or in a container
+	quadletDir     = "/etc/containers/systemd"
+)
+
+// A keylimeServer is the verifier or the registrar.
+type keylimeServer struct {
+	keylime.Profile
+	database string
+}
+
+// keylimeServers returns the servers that the machine starts at boot.
+func (m Machine) keylimeServers() (servers []keylimeServer) {
+	for _, profile := range keylime.Profiles() {
+		database, isServer := map[string]string{keylime.Verifier: VerifierDatabase, keylime.Registrar: registrarDatabase}[profile.Name]
+		hasQuadlet := exists(m.path(quadletOf(profile)))
+		if isServer && (hasQuadlet || slices.ContainsFunc(profile.Units, m.isEnabled)) {
+			servers = append(servers, keylimeServer{profile, database})
+		}
+	}
+	return servers
+}
+
+func quadletOf(profile keylime.Profile) string {
+	return quadletDir + "/" + profile.Program + ".container"
+}
+
+func (m Machine) isEnabled(unit string) bool {
+	links, _ := filepath.Glob(m.path("/etc/systemd/system/*.wants/" + unit)) // the pattern is valid
+	return len(links) > 0
+}
+
+func (c *collector) addKeylime(ctx context.Context) {
+	servers := c.keylimeServers()
+	if len(servers) == 0 {
+		return
+	}
+	c.manifest.Keylime = new(KeylimePart)
+	c.savePart("Keylime's settings", func() error { return c.addKeylimeSettings(servers) })
+	c.savePart("Keylime's databases", func() error { return c.addKeylimeData(ctx, servers) })
+}
+
+var imageTagPattern = regexp.MustCompile(`(?m)^Image=\S+:([A-Za-z0-9_][A-Za-z0-9._-]*)\s*$`)
+
+func (c *collector) addKeylimeSettings(servers []keylimeServer) error {
+	for _, server := range servers {
+		quadlet, err := readOptional(c.path(quadletOf(server.Profile)))
+		if err != nil {
+			return err
+		}
+		if match := imageTagPattern.FindSubmatch(quadlet); match != nil {
+			c.manifest.Keylime.Tag = string(match[1])
+		}
+		if err := c.addTree(KeylimeSettings, quadletOf(server.Profile), nil); err != nil {
+			return err
+		}
+	}
+	// The Keylime agent's settings and the certificates belong to the machine's old TPM.
+	return c.addTree(KeylimeSettings, "/etc/keylime", func(name string) bool {
+		return name == keylime.CertsDir || strings.HasPrefix(path.Base(name), "agent.conf")
+	})
+}
+
+func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer) error {
+	dir, err := c.KeylimeDataDir(ctx)
+	if err != nil {
+		return err
+	}
+	for _, server := range servers {
+		settings, err := server.Load(c.path("/"))
+		if err != nil {
+			return err
+		}
+		url := settings.Get("database_url", "sqlite")
+		file, isFile := strings.CutPrefix(url, "sqlite:///")
+		switch inDataDir, isInDataDir := strings.CutPrefix(file, keylimeDataDir+"/"); {
+		case url == "sqlite":
+			file = filepath.Join(dir, server.database)
+		case !isFile:
+			c.manifest.LeftOut = append(c.manifest.LeftOut, "the "+server.Component+"'s database, which is on a database server")
+			continue
+		case isInDataDir:
+			server.database = inDataDir
+			file = filepath.Join(dir, inDataDir)
+		default:
+			file = c.path(file)
+		}
+		if err := c.addDatabase(ctx, server.database, file); err != nil {
+			return err
+		}
+	}
+	return c.addTreeFrom(KeylimeData, "/tpm_cert_store", filepath.Join(dir, "tpm_cert_store"), nil)
+}
+
+// KeylimeDataDir returns the directory of the host in which Keylime's servers keep their databases.
+func (m Machine) KeylimeDataDir(ctx context.Context) (string, error) {
+	const mountFormat = `{{range .Mounts}}{{if eq .Destination "` + keylimeDataDir + `"}}{{.Source}}{{end}}{{end}}`
+	quadlets, _ := filepath.Glob(m.path(quadletDir + "/keylime_*.container")) // the pattern is valid
+	if len(quadlets) > 0 {
+		return run(ctx, "podman", "volume", "inspect", "--format", "{{.Mountpoint}}", "keylime")
+	}
+	unit, err := readOptional(m.path("/etc/systemd/system/keylime_verifier.service"))
+	if err != nil || !strings.Contains(string(unit), "docker compose") {
+		return m.path(keylimeDataDir), err
+	}
+	project, err := run(ctx, "systemctl", "show", "--value", "--property=WorkingDirectory", "keylime_verifier.service")
+	if err != nil {
+		return "", err
+	}
+	containers, err := run(ctx, "docker", "ps", "--all", "--quiet", "--filter", "label=com.docker.compose.project.working_dir="+project)
+	if err != nil {
+		return "", err
+	}
+	for container := range strings.FieldsSeq(containers) {
+		if dir, err := run(ctx, "docker", "inspect", "--format", mountFormat, container); dir != "" || err != nil {
+			return dir, err
+		}
+	}
+	return "", fmt.Errorf("no container of the Compose project in %s has a volume at %s", project, keylimeDataDir)
+}
+
+// addDatabase adds a copy of an SQLite database from one moment, whether or not its server runs.
+func (c *collector) addDatabase(ctx context.Context, name, source string) error {
+	header, err := newHeader(KeylimeData, "/"+name, source)
+	if err != nil {
+		return err
+	}
+	// The copy is not encrypted, so it stays out of the backups' directory, which a site may copy whole.
+	dir, err := os.MkdirTemp("/var/tmp", "omen-backup.")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }() // only root can read what stays
+	// SQLite's backup command starts again after each write of the verifier, and might never finish.
+	if err := RunSQL(ctx, source, "VACUUM INTO '"+dir+"/copy'", "-readonly"); err != nil {
+		return err
+	}
+	file, err := os.Open(dir + "/copy")
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	header.Size = info.Size()
+	if err := c.files.WriteHeader(header); err != nil {
+		return err
+	}
+	_, err = io.Copy(c.files, file)
+	return err
+}
+
+// RunSQL runs statements on an SQLite database. It waits for a lock, and follows no symlink in the file's own
+// name, because the server's user owns the directory.
+func RunSQL(ctx context.Context, database, statements string, flags ...string) error {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(database))
+	if err != nil {
+		return err
+	}
+	if _, err := exec.LookPath("sqlite3"); err != nil {
+		return errhint.Errorf("install the package sqlite3", "%w", err)
+	}
+	flags = append(flags, "-batch", "-bail", "-nofollow", "-init", os.DevNull, "-cmd", ".timeout 60000")
+	_, err = run(ctx, "sqlite3", append(flags, filepath.Join(dir, filepath.Base(database)), statements)...)
+	if err != nil {
+		return fmt.Errorf("%s: %w", database, err)
+	}
+	return nil
+}
+
+// run returns a program's output, without the final newline.
+func run(ctx context.Context, program string, args ...string) (string, error) {
+	var stderr strings.Builder
+	command := exec.CommandContext(ctx, program, args...)
+	command.Stderr = &stderr
+	output, err := command.Output()
+	if err != nil {
+		return "", termsafe.WithOutput(fmt.Errorf("%s: %w", program, err), stderr.String())
+	}
+	return strings.TrimSpace(string(output)), nil
+}

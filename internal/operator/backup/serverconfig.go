@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/hashicorp/hcl"
+	"github.com/hashicorp/hcl/hcl/ast"
+)
+
+// ServerConfigFile is the file that OpenBao's packaged unit reads.
+const ServerConfigFile = "/etc/openbao/openbao.hcl"
+
+// ServerConfig holds the settings of OpenBao's configuration that a backup and a restore need.
+type ServerConfig struct {
+	ClusterAddress string
+	DataDir        string // empty without Raft storage
+	NodeID         string
+	TLSFiles       []string
+	AuditDirs      []string
+}
+
+// hasOpenBao reports whether the machine has OpenBao's data. The configuration alone does not show that,
+// because the package that provides the bao command installs one.
+func (m Machine) hasOpenBao() bool {
+	text, err := readOptional(m.path(ServerConfigFile))
+	if err != nil {
+		return true // the job reports the error
+	}
+	config, err := ParseServerConfig(text)
+	if err != nil {
+		return true
+	}
+	return config.DataDir != "" && exists(m.path(config.DataDir+"/raft"))
+}
+
+// ParseServerConfig parses the content of [ServerConfigFile].
+func ParseServerConfig(text []byte) (config ServerConfig, err error) {
+	file, err := hcl.ParseBytes(text)
+	if err != nil {
+		return config, fmt.Errorf("%s: %w", ServerConfigFile, err)
+	}
+	config.ClusterAddress = setting(file.Node, "cluster_addr")
+	for _, raft := range blocks(file.Node, "storage", "raft") {
+		config.DataDir = setting(raft, "path")
+		config.NodeID = setting(raft, "node_id")
+	}
+	for _, listener := range blocks(file.Node, "listener", "tcp") {
+		for _, key := range []string{"tls_cert_file", "tls_key_file", "tls_client_ca_file"} {
+			if path := setting(listener, key); path != "" {
+				config.TLSFiles = append(config.TLSFiles, path)
+			}
+		}
+	}
+	for _, device := range blocks(file.Node, "audit", "file") {
+		for _, options := range blocks(device, "options") {
+			if path := setting(options, "file_path"); filepath.IsAbs(path) { // "stdout" is valid too
+				config.AuditDirs = append(config.AuditDirs, filepath.Dir(path))
+			}
+		}
+	}
+	return config, nil
+}
+
+// blocks returns the values of the items in an object whose labels start with keys.
+func blocks(object ast.Node, keys ...string) (values []ast.Node) {
+	if block, ok := object.(*ast.ObjectType); ok {
+		object = block.List
+	}
+	items, ok := object.(*ast.ObjectList)
+	if !ok {
+		return nil
+	}
+	for _, item := range items.Filter(keys...).Items {
+		values = append(values, item.Val)
+	}
+	return values
+}
+
+// setting returns an object's string with the given key, or "".
+func setting(object ast.Node, key string) (text string) {
+	for _, value := range blocks(object, key) {
+		if hcl.DecodeObject(&text, value) != nil {
+			return ""
+		}
+	}
+	return text
+}
