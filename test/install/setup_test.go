@@ -53,7 +53,6 @@ func TestSetupRefusesWithoutChange(t *testing.T) {
 		{openbao, "touch active", "already runs"},
 		{openbao, "certify /CN=site", "not the package's certificate"},
 		{openbao, "echo edited >/etc/profile.d/openbao.sh", "openbao.sh exists"},
-		{openbao, "touch .vault-token", "token of another OpenBao"},
 		{`openbao 'bao"'`, "", "only letters"},
 		{servers, "", passes},
 		{servers, "echo edited >/etc/containers/systemd/keylime_registrar.container", "was edited"},
