@@ -109,7 +109,7 @@ finish() {
 	[ "$status" = 0 ] || echo "omen-setup: the setup is unfinished. To continue, run the same command again." >&2
 }
 
-work='' container='' tag='' by_hand=''
+work='' container='' is_portable='' tag='' by_hand=''
 case ${1-} in
 openbao | keylime-servers | keylime-agent | protect | restore)
 	# shellcheck source=/dev/null
@@ -130,7 +130,7 @@ fi
 check_arguments "$@"
 
 [ "$(id -u)" = 0 ] || die "this command needs root"
-check_system "this machine" </etc/os-release
+[ "$is_portable" ] || check_system "this machine" </etc/os-release
 work=$(mktemp -d /var/tmp/omen-setup.XXXXXX)
 trap finish EXIT
 trap 'exit 1' HUP INT PIPE TERM

@@ -6,6 +6,7 @@
 
 by_hand="See \"Set up monitoring and alerts\" in $docs/monitoring.md"
 profile=/etc/profile.d/openbao.sh
+is_portable=yes # it needs only systemd
 
 usage() {
 	cat <<END
