@@ -4,11 +4,13 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 
 	"funlab.casa/omen/internal/operator/health"
+	"funlab.casa/omen/internal/operator/jobs"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/alarm"
@@ -44,6 +46,10 @@ func (c *statusCommand) Run(s *session) error {
 	if interruptErr := finish(); interruptErr != nil {
 		return cmp.Or(err, interruptErr)
 	}
+	if errors.Is(err, errNewSite) {
+		termsafe.Fprintf(s.stderr, "omen: %s\n", err)
+		return nil
+	}
 	if err != nil {
 		c.sendAlert(s, alarm.Critical, alertReason(err))
 		return err
@@ -68,9 +74,7 @@ func (c *statusCommand) assess(s *session) (*health.Report, error) {
 		return nil, err
 	}
 	bao := s.open(c.File)
-	if c.RenewToken {
-		bao.Apply(openbao.Write("auth/token/renew-self", nil))
-	}
+	c.renewToken(bao)
 	if !c.Quiet {
 		defer s.showReadProgress(bao)()
 	}
@@ -78,7 +82,19 @@ func (c *statusCommand) assess(s *session) (*health.Report, error) {
 	if err != nil {
 		return nil, err
 	}
+	if jobs.IsStatusUnit() {
+		if err := c.trackHosts(s, state); err != nil {
+			return nil, err
+		}
+	}
+	state.Gaps.Value, state.Gaps.Err = jobs.FindGaps(s.ctx)
 	return health.Assess(state, file), nil
+}
+
+func (c *statusCommand) renewToken(bao *openbao.Client) {
+	if c.RenewToken {
+		bao.Apply(openbao.Write("auth/token/renew-self", nil))
+	}
 }
 
 // printStatus prints each distinct finding once, with all affected hosts, followed by a summary and

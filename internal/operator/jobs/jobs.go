@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobs finds the failures of Omen's own jobs on the operator's machine.
+// Package jobs finds the failures of Omen's own jobs on the operator's machine, and the jobs that it lacks.
 //
 // Start with [Failed].
 package jobs
@@ -20,6 +20,13 @@ const StatusUnit = "omen-status.service"
 const BackupUnit = "omen-backup.service"
 
 const (
+	statusTimer    = "omen-status.timer"
+	backupTimer    = "omen-backup.timer"
+	autoUnsealUnit = "omen-auto-unseal.service"
+	openBaoUnit    = "openbao.service"
+)
+
+const (
 	statusStateDir = "/var/lib/omen-status"
 	// alertMarker exists if the last alert was lost. The state of StatusUnit cannot show that, because the
 	// unit also fails for an unhealthy fleet.
@@ -28,10 +35,10 @@ const (
 
 // jobs pairs each unit with the unit that is enabled or active if the job is turned on.
 var jobs = []struct{ unit, trigger string }{
-	{BackupUnit, "omen-backup.timer"},
+	{BackupUnit, backupTimer},
 	{"omen-updates.service", "omen-updates.timer"},
-	{"omen-auto-unseal.service", "omen-auto-unseal.service"}, // OpenBao's unit wants it
-	{StatusUnit, "omen-status.timer"},
+	{autoUnsealUnit, autoUnsealUnit}, // OpenBao's unit wants it
+	{StatusUnit, statusTimer},
 }
 
 // Failed returns the units of the jobs that are turned on, and whose last run has failed. For [StatusUnit],
@@ -50,14 +57,14 @@ func Failed(ctx context.Context) (units []string, err error) {
 		byName[state.Name] = state
 	}
 	for _, job := range jobs {
-		trigger := byName[job.trigger]
-		isOn := trigger.Enabled || trigger.Active == "active"
-		if isOn && hasFailed(byName[job.unit]) {
+		if isTurnedOn(byName[job.trigger]) && hasFailed(byName[job.unit]) {
 			units = append(units, job.unit)
 		}
 	}
 	return units, nil
 }
+
+func isTurnedOn(unit service.State) bool { return unit.Enabled || unit.Active == "active" }
 
 func hasFailed(unit service.State) bool {
 	if unit.Name != StatusUnit {
@@ -71,7 +78,7 @@ func hasFailed(unit service.State) bool {
 // may have been used.
 func RecordAlert(isLost bool) error {
 	switch {
-	case os.Getenv("STATE_DIRECTORY") != statusStateDir:
+	case !IsStatusUnit():
 		return nil
 	case isLost:
 		return safefs.WriteFile(alertMarker, nil, 0o644)
