@@ -281,6 +281,7 @@ func TestRestartRespectsStateOfService(t *testing.T) {
 
 func TestUnitIsReloadedOnceForAllItsCertificates(t *testing.T) {
 	withHook := func(f *serviceFixture) { f.svc.reload.Command = []string{"/bin/hook"} }
+	started := func(f *serviceFixture) { f.startedAfterSwitch = true }
 	for name, tc := range map[string]struct {
 		first, others serviceEdit
 		want          int
@@ -290,6 +291,9 @@ func TestUnitIsReloadedOnceForAllItsCertificates(t *testing.T) {
 		"a hook comes first":     {withHook, unchanged, 2},
 		"hooks follow":           {unchanged, withHook, 16},
 		"the first reload fails": {failingAction, unchanged, 2},
+
+		"started after all switches":   {started, started, 0},
+		"started between two switches": {started, unchanged, 1},
 	} {
 		scheduler := newRestartScheduler(time.Hour)
 		reloads := 0

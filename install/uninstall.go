@@ -193,7 +193,7 @@ func (u *Uninstalled) restoreGeneralService(ctx context.Context, hs *hostState, 
 	case hs.original.Generation() != record.None:
 		u.Restarted = append(u.Restarted, name)
 		if running {
-			err = svc.loadNewFiles(ctx, 0)
+			_, err = svc.loadNewFiles(ctx, 0)
 		}
 	case running:
 		u.warn("%s keeps running with the old files; before it restarts, make sure that its configuration no longer uses omen-agent's files in %s", name, hs.config.Set.Folder)
