@@ -44,13 +44,18 @@ func (a *Agent) StartWithThrowaways(ctx context.Context, renewErr error) {
 }
 
 // mayUseThrowaway reports whether c belongs to a resolver or a load balancer that lacks its key, but
-// no secret. Without its secret, such a service might run without its access controls.
+// no secret. Without its secret, such a service might run without its access controls. A lost secret
+// is known to belong to another service only if the secret and c name different units.
 func (s *State) mayUseThrowaway(c Certificate) bool {
 	if !c.Key.NotUnsealed || !slices.Contains(gatewayProfiles, c.Profile) {
 		return false
 	}
 	unit := UnitOf(c.Config)
-	return unit == "" || !slices.ContainsFunc(s.Secrets, func(secret secrets.Status) bool { return secret.Unit == unit && len(secret.Keys) == 0 })
+	return !slices.ContainsFunc(s.Secrets, func(secret secrets.Status) bool {
+		isLost := len(secret.Keys) == 0
+		isForOtherUnit := unit != "" && secret.Unit != "" && secret.Unit != unit
+		return isLost && !isForOtherUnit
+	})
 }
 
 // installThrowaway does nothing if c already is a throwaway, or if its service runs. A running service

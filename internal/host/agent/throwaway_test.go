@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/shared/config"
@@ -139,17 +140,19 @@ func TestThrowawayDependsOnUnit(t *testing.T) {
 	}
 	systemd := systemdtest.Start(t)
 	for _, tc := range []struct {
-		state, unitOfLostSecret string
-		want                    bool
-		wantCalls               string
+		state, unit, unitOfLostSecret string
+		want                          bool
+		wantCalls                     string
 	}{
-		{"inactive", "other.service", true, ""},
-		{"failed", "other.service", true, "RestartUnit"},
-		{"failed", "nginx.service", false, ""},
-		{"active", "other.service", false, ""},
+		{"inactive", "nginx.service", "other.service", true, ""},
+		{"failed", "nginx.service", "other.service", true, "RestartUnit"},
+		{"failed", "nginx.service", "nginx.service", false, ""},
+		{"failed", "nginx.service", "", false, ""},
+		{"failed", "", "other.service", false, ""},
+		{"active", "nginx.service", "other.service", false, ""},
 	} {
 		g := newGateway(t, "nginx")
-		g.config.Certificates[0].Service.Unit = "nginx.service"
+		g.config.Certificates[0].Service.Unit = tc.unit
 		g.config.Secrets = []config.Secret{{Name: "passwords", Service: config.SecretService{Unit: tc.unitOfLostSecret}}}
 		systemd.SetUnit("nginx.service", systemdtest.Properties{"ActiveState": tc.state, "UnitFileState": "enabled"})
 		g.failRenewal(unreachable())
@@ -221,5 +224,12 @@ func TestUnsealReplacesThrowawayInEarlierBootState(t *testing.T) {
 func TestOpenBaoProfileDoesNotSealItsKey(t *testing.T) {
 	if key := newProfileConfig(t, "/nowhere/agent.toml", "openbao", "").Certificates[0].Key; key != string(issuer.ModeFile) {
 		t.Errorf("key = %q", key)
+	}
+}
+
+func TestThrowawayIgnoresSecretThatHasItsFiles(t *testing.T) {
+	s := &State{Status: &Status{Secrets: []secrets.Status{{Name: "passwords", Keys: []string{"htpasswd"}}}}}
+	if !s.mayUseThrowaway(Certificate{Profile: "nginx", Key: KeyStatus{NotUnsealed: true}, Config: new(config.Certificate)}) {
+		t.Error("a secret that is not lost prevents the throwaway")
 	}
 }
