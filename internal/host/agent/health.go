@@ -29,7 +29,7 @@ type facts struct {
 	rootErr  error                   // why the record of the storage root key is unusable
 	copyErrs map[string]error        // why the sealed copy of a secret is unusable, keyed by its name
 	local    []Alarm                 // from [Agent.LocalChecks]
-	outdated []OutdatedService
+	unlisted unlistedSurvey
 
 	confinement *Confinement
 	otherJobs   []string // from [Agent.ConflictingJobs]
@@ -43,6 +43,7 @@ func (a *Agent) Health(ctx context.Context) (*Status, error) {
 		return s.Status, &errhint.Error{Err: s.Err, Hint: "run the command as root"}
 	}
 	if s.Err == nil {
+		s.saved.NotOutdated = nil // the operator asks about the present, so probe every unlisted service
 		s.assess(a.observe(ctx, s, checkPorts))
 	}
 	return s.Status, s.Err

@@ -32,7 +32,7 @@ func (a *Agent) Reconcile(ctx context.Context) (*State, error) {
 		}
 	}
 	observed := a.observe(ctx, s, probeAndRecord)
-	observed.outdated = a.reloadOutdated(ctx, s, observed.outdated)
+	observed.unlisted.outdated = a.settleUnlisted(ctx, s, observed.unlisted)
 	akName := a.inspectTPM(ctx, s)
 	a.allowSettling(s, observed)
 	s.assess(observed)

@@ -47,6 +47,9 @@ type stateFile struct {
 
 	// Outdated holds the unlisted services that have kept an outdated certificate, keyed by profile.
 	Outdated map[string]outdatedRecord `json:"outdated,omitempty"`
+	// NotOutdated holds the unlisted services that a probe has found not to be outdated, keyed by profile.
+	// The values are the serials of the certificates that were installed at that time.
+	NotOutdated map[string][]string `json:"not_outdated,omitempty"`
 
 	// These fields hold what only some commands observe, so that all commands can show it.
 	TPM            tpmHealth      `json:"tpm,omitzero"`

@@ -36,6 +36,8 @@ type unlistedFixture struct {
 	installed, presented atomic.Pointer[tls.Certificate]
 	ignoresReload        atomic.Bool
 	calls                atomic.Pointer[string]
+	handshakes           atomic.Int32
+	hangs                atomic.Bool
 }
 
 func newUnlistedFixture(t *testing.T, unit, address string) *unlistedFixture {
@@ -52,6 +54,10 @@ func newUnlistedFixture(t *testing.T, unit, address string) *unlistedFixture {
 	f.presented.Store(f.installed.Load())
 
 	present := func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		f.handshakes.Add(1)
+		if f.hangs.Load() {
+			<-t.Context().Done()
+		}
 		if strings.Contains(f.collectCalls(), "ReloadUnit") && !f.ignoresReload.Load() {
 			f.presented.Store(f.installed.Load())
 		}
@@ -146,6 +152,8 @@ func TestUnlistedServiceIsReloadedButNeverRestarted(t *testing.T) {
 				Name: "mail", Profile: config.General, Files: config.Files{Folder: "/etc/mail"}, Service: config.Service{Probe: imaps},
 			})
 		}},
+		"listed unit": {edit: func(f *unlistedFixture) { f.config.Certificates[0].Service.Unit = dovecot }},
+
 		"ignores the reload": {edit: func(f *unlistedFixture) { f.ignoreReloads(true) }, wantCalls: "ReloadUnit", wantLevel: alarm.Warning},
 		"reload fails": {edit: func(f *unlistedFixture) {
 			f.ignoreReloads(true)
@@ -210,5 +218,82 @@ func TestOutdatedServiceIsReportedUntilItHasNewCertificate(t *testing.T) {
 	got = servedAlarm(must.Get(f.Health(t.Context()))(t))
 	if calls := *f.calls.Load(); strings.Count(calls, "ReloadUnit") != 4 || got.Level != alarm.None {
 		t.Errorf("got the calls %q and the alarm %+v", calls, got)
+	}
+}
+
+func TestUnlistedServiceIsProbedOnceForEachCertificate(t *testing.T) {
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
+	for name, present := range map[string]func(*unlistedFixture){
+		"own certificate": func(f *unlistedFixture) {
+			_, pair := f.issue(testca.New(t, "site"), "mail.test", time.Time{})
+			f.presented.Store(pair)
+		},
+		"no certificate": func(f *unlistedFixture) { f.presented.Store(nil) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newUnlistedFixture(t, "dovecot.service", "127.0.0.1:993")
+			present(f)
+			wantProbes := func(when string, want int32) {
+				t.Helper()
+				if got := f.handshakes.Swap(0); got != want {
+					t.Errorf("%s: got %d probes, want %d", when, got, want)
+				}
+			}
+			f.updateUnlistedServices(t.Context())
+			wantProbes("renewal", 1)
+			mustReconcile(t, f.Agent)
+			wantProbes("pass after the renewal", 0)
+			must.Get(f.Health(t.Context()))(t)
+			wantProbes("status", 1)
+
+			f.renew()
+			mustReconcile(t, f.Agent)
+			mustReconcile(t, f.Agent)
+			wantProbes("passes after a renewal that has crashed", 1)
+		})
+	}
+}
+
+func TestUnlistedServiceThatMissesItsProbeIsReloadedLater(t *testing.T) {
+	if !nstest.EnterWithoutState(t) {
+		return
+	}
+	for name, setAbsent := range map[string]func(*unlistedFixture, bool){
+		"timeout": func(f *unlistedFixture, isAbsent bool) { f.hangs.Store(isAbsent) },
+		"busy unit": func(f *unlistedFixture, isAbsent bool) {
+			f.setUnit("dovecot.service", map[bool]string{true: "reloading", false: "active"}[isAbsent], true)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newUnlistedFixture(t, "dovecot.service", "127.0.0.1:993")
+			mustReconcile(t, f.Agent)
+			f.renew()
+			setAbsent(f, true)
+			f.updateUnlistedServices(t.Context())
+			setAbsent(f, false)
+			mustReconcile(t, f.Agent)
+			if f.presented.Load() != f.installed.Load() {
+				t.Error("the service keeps its outdated certificate")
+			}
+		})
+	}
+}
+
+func TestServiceIsListedUnderEachNameOfItsUnit(t *testing.T) {
+	for _, tc := range []struct {
+		profile, running, listed string
+		want                     bool
+	}{
+		{"postfix", "postfix@-.service", "postfix.service", true},
+		{"redis", "redis-server.service", "redis.service", true},
+		{"postfix", "postfix@-.service", "postfix@out.service", false},
+		{"dovecot", "dovecot.service", "", false},
+	} {
+		a := &Agent{config: &config.Config{Certificates: []config.Certificate{{Profile: config.General, Service: config.Service{Unit: tc.listed}}}}}
+		if got := a.isListed(tc.profile, config.Service{Unit: tc.running, Probe: "127.0.0.1:1"}); got != tc.want {
+			t.Errorf("%+v: got %t", tc, got)
+		}
 	}
 }
