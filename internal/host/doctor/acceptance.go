@@ -25,7 +25,7 @@ func (env *checkEnv) hasNotJoined() bool {
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	return len(c.OpenBao.Addresses) == 0 && c.OpenBao.CAFile == "" && c.PKI.Anchor == ""
+	return c.HasNotJoined()
 }
 
 func checkAcceptance(ctx context.Context, env *checkEnv) []Result {

@@ -42,7 +42,7 @@ func checkRoot(_ context.Context, _ *checkEnv) []Result {
 // none, it also tries config.Load, which is what renewals use.
 func checkConfiguration(_ context.Context, env *checkEnv) []Result {
 	if _, err := config.LoadTPM(env.ConfigPath); err == nil && env.hasNotJoined() {
-		return problemResult(env.ConfigPath, `add the host to fleet.toml and run "omen apply", or run "omen-agent join" here`, "this machine has not joined: the file is missing, or names no OpenBao")
+		return problemResult(env.ConfigPath, config.JoinHint, "this machine has not joined: the file is missing, or names no OpenBao")
 	}
 	if _, err := config.Load(env.ConfigPath); err != nil && len(env.configErrs) == 0 {
 		return env.errorResult(err)

@@ -127,9 +127,21 @@ func (o *OpenBao) clearKey(key string) {
 	}
 }
 
+// JoinHint is the hint for a machine that has not joined. It names the host, because a plain "omen apply"
+// does not visit a host that OpenBao still knows, as after a rollback of /etc.
+const JoinHint = `make sure that fleet.toml lists the host, and run "omen apply HOST". Or run "omen-agent join" here`
+
+// HasNotJoined reports whether the configuration names neither a server nor a CA.
+func (c *Config) HasNotJoined() bool {
+	return len(c.OpenBao.Addresses) == 0 && c.OpenBao.CAFile == "" && c.PKI.Anchor == ""
+}
+
 func (c *Config) checkOpenBao() *validationError {
 	o := c.OpenBao
 	errorAt := newErrorFunc("openbao", 0)
+	if c.HasNotJoined() {
+		return errorAt("addresses", JoinHint, "this machine has not joined: the file names no OpenBao")
+	}
 	if len(o.Addresses) == 0 {
 		return errorAt("addresses", "add it, for example: addresses = [\"https://bao.example.test:8200\"]", "the address of OpenBao is missing")
 	}

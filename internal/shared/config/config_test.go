@@ -276,3 +276,10 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestFileWithOnlyTPMTableNamesTheJoin(t *testing.T) {
+	_, err := loadText(t, "[tpm]\ndevice = \"/dev/tpmrm0\"\n")
+	if e, ok := errors.AsType[*Error](err); !ok || !strings.Contains(e.Error(), "has not joined") || !strings.Contains(e.Hint, `"omen apply HOST"`) {
+		t.Errorf("got %#v", err)
+	}
+}
