@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // buildDeb builds a Debian package whose /usr/bin/omen-agent has the given content.
@@ -44,6 +45,19 @@ func TestReadPackagesRejectsInvalidPackages(t *testing.T) {
 	checkError(t, err, "is the package omen", "of omen-agent")
 	_, err = ReadPackages(t.Context(), []string{buildAgentDeb(t, "0.3.0", "amd64", ""), buildAgentDeb(t, "0.4.0", "arm64", "")})
 	checkError(t, err, "has version 0.3.0", "of the same version")
+}
+
+func TestFullTempDirIsNotBlamedOnPackage(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	deb := buildAgentDeb(t, "0.3.0", "amd64", "")
+	full := t.TempDir()
+	nstest.Mount(t, "tmpfs", full, "tmpfs", 0, "size=1")
+	must.OK(t, os.WriteFile(full+"/filler", []byte("x"), 0o600))
+	t.Setenv("TMPDIR", full)
+	_, err := ReadPackages(t.Context(), []string{deb})
+	checkError(t, err, "no space left on device", full+" must be writable and have free space")
 }
 
 // upgradeTarget is a test host with a fake apt-get that unpacks omen-agent into the host's PATH.
