@@ -99,6 +99,9 @@ func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
 	host.runAndMatch("0", "stat --format=%a /etc/omen-agent/{agent.toml,ansible-join-arguments}", `\A600\s+600\s*\z`)
 	host.runAndMatch("1", "journalctl | grep 'ansible.*alarm[.]command'")
 	e.runPlaybook(settingsFlag, unchangedRecapPattern)
+
+	e.runPlaybook("-v -e omen_agent_force=true "+settingsFlag, `"--prune", "--force", "--"`)
+	e.runPlaybook("-v -e omen_agent_force=false "+settingsFlag, `"--prune", "--"`)
 }
 
 func TestAnsibleRoleReportsFailures(t *testing.T) {

@@ -28,3 +28,7 @@ argument_specs:
       omen_agent_settings:
         description: The output of omen settings HOST. Settings that only an earlier run had are removed.
         type: str
+      omen_agent_force:
+        description: Pass --force to the join, which allows a move to another fleet and overwrites settings that were edited by hand. Set it for one run only.
+        type: bool
+        default: false

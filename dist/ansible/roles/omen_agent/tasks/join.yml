@@ -6,7 +6,9 @@
     argv: "{{ ['omen-agent', '--output=json', 'join', '--no-wait'] + omen_agent_flags + ['--'] + omen_agent_join_arguments }}"
     stdin: "{{ omen_agent_settings | default(omit) }}"
   vars:
-    omen_agent_flags: "{{ ['--settings=-', '--prune'] if omen_agent_settings is defined else [] }}"
+    omen_agent_flags: "{{ omen_agent_settings_flags + omen_agent_force_flags }}"
+    omen_agent_settings_flags: "{{ ['--settings=-', '--prune'] if omen_agent_settings is defined else [] }}"
+    omen_agent_force_flags: "{{ ['--force'] if omen_agent_force | default(false) | bool else [] }}"
     # Ansible would copy the settings into the host's log, which other users may read.
     ansible_no_target_syslog: true
   register: omen_agent_join
