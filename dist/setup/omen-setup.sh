@@ -25,8 +25,8 @@ command again.
 
 Commands:
   openbao NAME            Start a new OpenBao on this machine
-  keylime-servers         Start Keylime's verifier and registrar on this machine
-  keylime-agent HOST...   Install the Keylime agent on hosts, over SSH
+  keylime-servers         Start or update Keylime's servers on this machine
+  keylime-agent HOST...   Install or update the Keylime agent on hosts
   protect                 Turn on alerts and the copy of the nightly backup
   restore FILE            Bring a lost machine back from its backup
 
@@ -93,7 +93,9 @@ is_free() {
 }
 
 fetch_image() {
-	podman image exists "$1" || podman pull "$1" >/dev/null ||
+	! podman image exists "$1" || return 0
+	echo "Downloading $1."
+	podman pull "$1" >/dev/null ||
 		die "cannot download $1" "check this machine's connection to ${images%/*}. If the tag does not exist, pass another with --tag"
 }
 
@@ -109,7 +111,7 @@ finish() {
 	[ "$status" = 0 ] || echo "omen-setup: the setup is unfinished. To continue, run the same command again." >&2
 }
 
-work='' container='' is_portable='' tag='' by_hand=''
+work='' container='' is_portable='' tag='' chosen_tag='' by_hand=''
 case ${1-} in
 openbao | keylime-servers | keylime-agent | protect | restore)
 	# shellcheck source=/dev/null
@@ -124,7 +126,7 @@ for argument; do
 done
 if [ -n "$tag" ] && [ "${1-}" = --tag ]; then
 	case ${2-} in '' | *[!A-Za-z0-9._-]*) die_with_usage ;; esac
-	tag=$2
+	tag=$2 chosen_tag=$2
 	shift 2
 fi
 check_arguments "$@"
