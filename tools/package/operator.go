@@ -64,7 +64,10 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			{path: "/usr/share/doc/omen/examples/fleet.toml", source: "dist/fleet.toml"},
 		}, generated.setup, generated.manual),
 		formatFiles: map[string][]file{
-			"deb": {{path: "/usr/share/zsh/vendor-completions/_omen", content: generated.zsh}},
+			"deb": {
+				{path: "/usr/share/zsh/vendor-completions/_omen", content: generated.zsh},
+				{path: "/usr/share/doc/omen/CHANGELOG.md", source: "CHANGELOG.md"}, // the manual links to it, and every RPM has it
+			},
 			"rpm": {{path: "/usr/share/zsh/site-functions/_omen", content: generated.zsh}},
 		},
 		scripts: map[string]map[string][]string{
