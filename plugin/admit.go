@@ -209,7 +209,7 @@ func (b *backend) decide(ctx context.Context, rd recordReader, p proof) (*admiss
 		return nil, err
 	}
 	if err := b.checkLoginKey(ctx, rd, a, p); err != nil {
-		return nil, err
+		return a, err
 	}
 	return b.checkAttestation(ctx, rd, p, a)
 }

@@ -127,6 +127,10 @@ func (f *fleetFixture) wantLoginRejected(tpm *attacker.TPM, l attacker.Login, wa
 	f.t.Helper()
 	before := f.snapshot()
 	f.wantRule(f.tryLogin(tpm, l), want)
+	if want == attest.RuleLoginKey {
+		f.wantOnlyRefusalStored(before)
+		return
+	}
 	f.wantStorageUnchanged(before)
 }
 

@@ -5,7 +5,6 @@ package plugin
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
 
@@ -23,6 +22,10 @@ type loginKeyRecord struct {
 	// OnlyInBoot is the TPM's reset count in the boot that has created a volatile key. It is nil for any
 	// other key, and once a volatile key has survived a reboot.
 	OnlyInBoot *uint32 `json:"only_in_boot,omitempty"`
+
+	Refusal storedRefusal `json:"refusal,omitzero"`
+	// AwaitsLogin is true if an operator has recorded the key after a refusal, and the key has not signed a login yet.
+	AwaitsLogin bool `json:"awaits_login,omitempty"`
 }
 
 // loginKeyOrigin is the source of a recorded login key. The last two values mark a default key, which ends
@@ -71,23 +74,35 @@ func (b *backend) checkLoginKey(ctx context.Context, rd recordReader, a *admissi
 	case err != nil:
 		return err
 	case record == nil:
-		return a.recordOfferedKey(p)
+		return a.recordOfferedKey(p, storedRefusal{})
 	case record.Public == "":
 		a.loginKeyState = loginkey.TurnedOff
 		return nil
 	case p.isSignedBy(record.Public):
-		if record.isFromEarlierBoot(p.quote.ResetCount) { // the key has survived a reboot
-			a.saveLoginKey(loginKeyRecord{Public: record.Public, Origin: record.Origin})
-		}
-		b.stats.recordLoginKeyUse(a.tpmID)
-		a.loginKeyState = loginkey.Required
+		b.useLoginKey(a, *record, p)
 		return nil
 	case record.isFromEarlierBoot(p.quote.ResetCount):
 		a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error { return s.Delete(ctx, loginKeyPrefix+a.hostName) })
-		return a.recordOfferedKey(p)
+		return a.recordOfferedKey(p, record.Refusal.forNextBoot())
+	case record.OnlyInBoot != nil && p.quote.ResetCount < *record.OnlyInBoot: // accept-reset is the repair, and ends the key
+		return b.rejectAsClone(a, "reset count %d; before: reset count %d", p.quote.ResetCount, *record.OnlyInBoot)
 	}
-	b.stats.recordLoginKeyRefusal(a.tpmID, record.Public, b.wallClock())
+	b.noteLoginKeyRefusal(a, *record, p)
 	return attest.Refuse(attest.RuleLoginKey, "the TPM of host %s was used without its login key", a.hostName)
+}
+
+// useLoginKey handles a login that the recorded key has signed. It schedules a write only if the record changes.
+func (b *backend) useLoginKey(a *admission, record loginKeyRecord, p proof) {
+	next := record
+	next.AwaitsLogin = false
+	if record.isFromEarlierBoot(p.quote.ResetCount) { // the key has survived a reboot
+		next.OnlyInBoot = nil
+	}
+	next.Refusal = b.noteLoginKeyUse(a.tpmID, record)
+	if next != record {
+		a.addAcceptWrite(writeOfLoginKey(a.hostName, next))
+	}
+	a.loginKeyState = loginkey.Required
 }
 
 func (p proof) isSignedBy(key loginkey.Public) bool {
@@ -95,7 +110,7 @@ func (p proof) isSignedBy(key loginkey.Public) bool {
 }
 
 // recordOfferedKey handles the login of a host without a key. If the login offers none, the host stays without.
-func (a *admission) recordOfferedKey(p proof) error {
+func (a *admission) recordOfferedKey(p proof, refusal storedRefusal) error {
 	offered := loginkey.Public(p.request.LoginKey)
 	if offered == "" {
 		return nil
@@ -103,19 +118,36 @@ func (a *admission) recordOfferedKey(p proof) error {
 	if offered.Check() != nil || !p.isSignedBy(offered) {
 		return attest.Refuse(attest.RuleLoginKey, "the login key that host %s offers has not signed the quote", a.hostName)
 	}
-	record := loginKeyRecord{Public: offered, Origin: originLogin}
+	record := loginKeyRecord{Public: offered, Origin: originLogin, Refusal: refusal}
 	if p.request.LoginKeyVolatile {
 		record.OnlyInBoot = new(p.quote.ResetCount)
 	}
-	a.saveLoginKey(record)
+	a.addAcceptWrite(writeOfLoginKey(a.hostName, record))
 	a.loginKeyState = loginkey.Required
 	return nil
 }
 
-func (a *admission) saveLoginKey(record loginKeyRecord) {
-	a.addAcceptWrite(func(ctx context.Context, s logical.Storage) error {
-		return save(ctx, s, loginKeyPrefix+a.hostName, record)
-	})
+func writeOfLoginKey(name string, record loginKeyRecord) writeFunc {
+	return func(ctx context.Context, s logical.Storage) error { return save(ctx, s, loginKeyPrefix+name, record) }
+}
+
+// setLoginKey saves the key of an operator's request. The request does not end what a refusal has shown.
+func (b *backend) setLoginKey(ctx context.Context, s logical.Storage, name string, record loginKeyRecord) error {
+	previous, err := load[loginKeyRecord](ctx, s, loginKeyPrefix+name)
+	switch {
+	case err != nil:
+		return err
+	case previous == nil, record.Public == "":
+	case previous.Public != record.Public:
+		record.AwaitsLogin = previous.AwaitsLogin || previous.Refusal.mayBeRecent(b.wallClock())
+	default:
+		record.Refusal = previous.Refusal
+		record.AwaitsLogin = previous.AwaitsLogin
+		if previous.isDefault() && record.isDefault() { // only the logins show whether the key has survived a reboot
+			record.OnlyInBoot = previous.OnlyInBoot
+		}
+	}
+	return save(ctx, s, loginKeyPrefix+name, record)
 }
 
 // endKeyOfReplacedTPM deletes a default key if the record h gives the host another TPM, which may come with
@@ -140,32 +172,7 @@ func deleteLoginKeyIf(ctx context.Context, s logical.Storage, name string, match
 	return s.Delete(ctx, loginKeyPrefix+name)
 }
 
-// loginKeyRefusal describes the latest login of a TPM that has lacked the required key.
-type loginKeyRefusal struct {
-	required  loginkey.Public
-	at        time.Time
-	usedSince bool // whether the required key has signed a later login
-}
-
-func (s *statistics) recordLoginKeyRefusal(id attest.TPMID, required loginkey.Public, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.loginKeyRefusals.Add(id, loginKeyRefusal{required: required, at: now.UTC().Truncate(time.Second)})
-}
-
-func (s *statistics) recordLoginKeyUse(id attest.TPMID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if refusal, ok := s.loginKeyRefusals.Get(id); ok {
-		refusal.usedSince = true
-		s.loginKeyRefusals.Add(id, refusal)
-	}
-}
-
-// loginKeyRefusalAge is the maximum age of a reported refusal. Root's next login must not hide an intruder.
-const loginKeyRefusalAge = 24 * time.Hour
-
-// addLoginKey adds a [loginkey.Status] to the response data of a host. It omits a refusal under an earlier key.
+// addLoginKey adds a [loginkey.Status] to the response data of a host.
 func (b *backend) addLoginKey(ctx context.Context, rd recordReader, name string, h *host, data map[string]any) error {
 	record, err := getLoginKey(ctx, rd, name)
 	if err != nil || record == nil {
@@ -175,11 +182,11 @@ func (b *backend) addLoginKey(ctx context.Context, rd recordReader, name string,
 	if record.isDefault() {
 		status = loginkey.Status{DefaultKey: record.Public, FromLogin: record.Origin == originLogin, OneBoot: record.OnlyInBoot != nil}
 	}
-	refusal, _ := b.stats.loginKeyRefusals.Get(h.primaryTPMID())
-	if refusal.required == record.Public && b.wallClock().Sub(refusal.at) <= loginKeyRefusalAge {
-		status.RefusedAt = refusal.at
-		status.UsedSince = refusal.usedSince
-	}
+	status.AwaitsLogin = record.AwaitsLogin
+	refusal := b.recentRefusal(h.primaryTPMID(), *record)
+	status.RefusedAt = refusal.At
+	status.UsedSince = refusal.UsedSince
+	status.UsedAfterOtherKey = refusal.UsedAfterOtherKey
 	data["login_key"], err = toResponseData(status)
 	return err
 }

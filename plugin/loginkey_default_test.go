@@ -59,9 +59,7 @@ func (u user) wantAdmitted() {
 
 func (u user) wantRefused() {
 	u.f.t.Helper()
-	before := u.f.snapshot()
 	u.f.wantLoginRejected(u.sharedTPM(), loginAs(methodAllowList), attest.RuleLoginKey)
-	u.f.wantStorageUnchanged(before)
 }
 
 // wantOnlyUser checks that OpenBao admits u, and then refuses every other user of the TPM.
@@ -89,6 +87,7 @@ func TestFirstLoginRecordsLoginKey(t *testing.T) {
 		if got := f.loginKeyStatus(); got.Public != "" || got.DefaultKey != loginkey.PublicOf(root.key) || !got.FromLogin || got.OneBoot {
 			t.Errorf("got %+v", got)
 		}
+		root.wantAdmitted() // the first login after a refusal is stored
 		before := f.snapshot()
 		root.wantAdmitted()
 		root.volatile().wantAdmitted()
@@ -175,8 +174,8 @@ func TestVolatileLoginKeyEndsOnlyWithHigherResetCount(t *testing.T) {
 
 	root.tpm.Counters.Restart++ // hibernation
 	root.withNewKey().wantRefused()
-	root.tpm.Counters.Reset-- // TPM2_Clear
-	root.withNewKey().wantRefused()
+	root.tpm.Counters.Reset-- // TPM2_Clear, for which accept-reset is the repair
+	f.wantLoginRejected(root.withNewKey().sharedTPM(), loginAs(methodAllowList), attest.RuleClone)
 
 	root.tpm.Counters.Reset += 2
 	root = root.withNewKey()
@@ -281,6 +280,16 @@ func TestOperatorShutsOutIntruderWhoHasLoggedInFirst(t *testing.T) {
 	confirm() // must not shorten the life of a key that has survived a reboot
 	root.tpm.Reset()
 	intruder.wantRefused()
+}
+
+func TestOperatorsKeyOfDisklessHostCanBecomeDefaultKey(t *testing.T) {
+	f := newTxFleetFixture(t)
+	root := f.newRoot().volatile()
+	root.key = f.requireLoginKey("web")
+	root.wantAdmitted()
+	f.write("host/web/login-key/default", map[string]any{"public_key": string(loginkey.PublicOf(root.key)), "reset_count": root.tpm.Counters.Reset})
+	root.tpm.Reset()
+	root.withNewKey().wantOnlyUser()
 }
 
 func TestDefaultLoginKeyRejectsBadFields(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"crypto/ed25519"
 	"encoding/base64"
 	"testing"
-	"time"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
 
@@ -122,26 +121,4 @@ func TestRemovedLoginKeyIsReportedAsTurnedOff(t *testing.T) {
 	if got := f.write(loginPath, data).Auth.Metadata[loginkey.Metadata]; got != loginkey.TurnedOff {
 		t.Errorf("the token's metadata has %q", got)
 	}
-}
-
-func TestLoginKeyRefusalOutlivesRootsNextLogin(t *testing.T) {
-	f := newTxFleetFixture(t)
-	tpm := f.newTPM()
-	f.enrol("web", tpm)
-	want := func(isRefused, usedSince bool) {
-		t.Helper()
-		status := f.read("host/web")["login_key"].(map[string]any)
-		if (status["refused_at"] != nil) != isRefused || (status["used_since"] != nil) != usedSince {
-			t.Errorf("got %v", status)
-		}
-	}
-	f.wantOnlyKeyAdmitted(tpm, methodAllowList, f.requireLoginKey("web"))
-	want(true, true)
-	f.requireLoginKey("web")
-	want(false, false)
-	f.wantLoginRejected(tpm, loginAs(methodAllowList), attest.RuleLoginKey)
-	want(true, false)
-	later := f.backend.wallClock().Add(25 * time.Hour)
-	f.backend.wallClock = func() time.Time { return later }
-	want(false, false)
 }

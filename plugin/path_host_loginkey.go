@@ -65,7 +65,7 @@ func (b *backend) saveLoginKey(ctx context.Context, storage logical.Storage, nam
 	b.recordsMu.Lock()
 	defer b.recordsMu.Unlock()
 	return responseForWrite(b.transact(ctx, storage, func(s logical.Storage) error {
-		return save(ctx, s, loginKeyPrefix+name, loginKeyRecord{Public: key})
+		return b.setLoginKey(ctx, s, name, loginKeyRecord{Public: key})
 	}))
 }
 

@@ -44,7 +44,7 @@ func (b *backend) writeDefaultLoginKey(ctx context.Context, req *logical.Request
 		if record == nil {
 			return deleteLoginKeyIf(ctx, s, name, func(r *loginKeyRecord) bool { return r.Public == "" })
 		}
-		return confirmLoginKey(ctx, s, name, *record)
+		return b.setLoginKey(ctx, s, name, *record)
 	}))
 }
 
@@ -69,19 +69,6 @@ func parseDefaultLoginKey(d *framework.FieldData) (*loginKeyRecord, error) {
 	}
 	record.OnlyInBoot = new(uint32(resetCount))
 	return record, nil
-}
-
-// confirmLoginKey saves a default key. If that key is recorded already, it keeps its lifetime, because only
-// the logins show whether it has survived a reboot.
-func confirmLoginKey(ctx context.Context, s logical.Storage, name string, record loginKeyRecord) error {
-	previous, err := load[loginKeyRecord](ctx, s, loginKeyPrefix+name)
-	if err != nil {
-		return err
-	}
-	if previous != nil && previous.Public == record.Public {
-		record.OnlyInBoot = previous.OnlyInBoot
-	}
-	return save(ctx, s, loginKeyPrefix+name, record)
 }
 
 const (

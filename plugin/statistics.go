@@ -29,7 +29,7 @@ type statistics struct {
 	// can read the detail here, which is withheld from the host.
 	lastRefusals *lru.Cache[attest.TPMID, lastRefusal]
 	// loginKeyRefusals holds the latest login of each TPM that lacked the login key.
-	loginKeyRefusals *lru.Cache[attest.TPMID, loginKeyRefusal]
+	loginKeyRefusals *lru.Cache[attest.TPMID, latestRefusal]
 }
 
 // lastRefusal records why a login with a valid TPM proof was rejected.
@@ -61,7 +61,7 @@ func newStatistics(now time.Time) (*statistics, error) {
 	if err != nil {
 		return nil, err
 	}
-	withoutKey, err := lru.New[attest.TPMID, loginKeyRefusal](maxLastRefusals)
+	withoutKey, err := lru.New[attest.TPMID, latestRefusal](maxLastRefusals)
 	if err != nil {
 		return nil, err
 	}
