@@ -58,7 +58,7 @@ func tpmChecks() []Check {
 		},
 		{
 			Name: "tpm-access", Area: AreaTPM, run: checkDeviceAccess,
-			Description: "Access to the TPM is restricted. Any program that can open the TPM can log in to OpenBao as this host.",
+			Description: "Access to the TPM is restricted.",
 			Hint:        "correct device in [tpm]",
 		},
 		{
