@@ -40,7 +40,7 @@ type Identity struct {
 	// ek_certificate. The host cannot log in until ek_certificate is set.
 	CertificateMissing bool `json:"certificate_missing,omitempty"`
 
-	// These fields are set only for "omen-agent identity --login-key".
+	// "omen-agent identity" sets these fields if the host has a usable login key.
 	LoginKey         loginkey.Public `json:"login_key,omitempty"`
 	LoginKeyVolatile bool            `json:"login_key_volatile,omitempty"` // whether a reboot may delete the key
 }

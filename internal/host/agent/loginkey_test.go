@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"errors"
 	"os"
 	"slices"
 	"strings"
@@ -74,6 +75,12 @@ func TestHostWithLostLoginKeyKeepsSecretsAndPrintsNewKey(t *testing.T) {
 	err := f.fetch("new", "404", "login-key")
 	if want := `login_key = "` + string(f.storedLoginKey().Public) + `"`; !strings.Contains(errhint.Of(err), want) {
 		t.Errorf("got %v, with the hint %q", err, errhint.Of(err))
+	}
+	if !strings.Contains(errhint.Of(err), "exclude login.key") {
+		t.Errorf("the hint %q does not name configuration management", errhint.Of(err))
+	}
+	if refused, ok := errors.AsType[*UnrecordedKeyError](err); !ok || refused.Key != f.storedLoginKey().Public {
+		t.Errorf("got %#v", err)
 	}
 	f.wantValue("refused", "old")
 }

@@ -27,8 +27,11 @@ import (
 // The private key is a PKCS #8 key in PEM format. Both paths are outside the directories that a rollback deletes.
 const (
 	Path         = "/etc/omen-agent/login.key"
-	FallbackPath = "/var/lib/omen-agent/login.key" // for a host on which the directory of Path is read-only
+	FallbackPath = "/var/lib/omen-agent/login.key" // for a host on which the directory of Path is read-only, or is volatile while this one lasts
 )
+
+// ExclusionHint names the cause of a loss that would recur after each repair.
+const ExclusionHint = "If configuration management deletes unknown files in /etc/omen-agent, exclude login.key first"
 
 const maxFileSize = 4 << 10
 
@@ -69,7 +72,7 @@ func isLost(path string) bool {
 // Check returns an error if the key at path is known to be missing, damaged or open to other users.
 func Check(path string) error {
 	if isLost(path) {
-		return errhint.Errorf(`an operator can record a new key with "omen apply HOST"`, "the login key %s is missing or damaged", path)
+		return errhint.Errorf(`an operator can record a new key with "omen apply HOST". `+ExclusionHint, "the login key %s is missing or damaged", path)
 	}
 	return checkPrivate(path)
 }
@@ -119,6 +122,17 @@ func isVolatile(fileSystemType int64) bool {
 	return slices.Contains([]int64{unix.TMPFS_MAGIC, unix.RAMFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC}, fileSystemType)
 }
 
+// isOnVolatile examines the file system of the nearest directory above path that exists.
+func isOnVolatile(path string) bool {
+	dir := filepath.Dir(path)
+	var stat unix.Statfs_t
+	err := unix.Statfs(dir, &stat)
+	if errors.Is(err, unix.ENOENT) && dir != path {
+		return isOnVolatile(dir)
+	}
+	return err == nil && isVolatile(stat.Type)
+}
+
 func syncDir(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -134,17 +148,43 @@ func syncDir(path string) error {
 
 // Ensure returns the offer of the key on the host whose files are below root. It creates the key if the file
 // is missing or damaged.
-func Ensure(root string) (Offer, error) {
+func Ensure(root string) (Offer, error) { return ensure(root, isOnVolatile) }
+
+func ensure(root string, isOnVolatile func(path string) bool) (Offer, error) {
 	path := Find(root)
 	if !isLost(path) {
 		return OfferOf(path)
 	}
+	fallback := filepath.Join(root, FallbackPath)
+	outlastsPath := isOnVolatile(path) && !isOnVolatile(fallback)
+	if outlastsPath && create(fallback, 0o711) == nil { // a key for one boot is better than none
+		return OfferOf(Find(root))
+	}
 	err := create(path, 0o755)
 	if errors.Is(err, unix.EROFS) || errors.Is(err, unix.EPERM) { // EPERM is for an immutable directory
-		path = filepath.Join(root, FallbackPath)
+		path = fallback
 		err = create(path, 0o711)
 	}
 	if err != nil {
+		return Offer{}, err
+	}
+	return OfferOf(path)
+}
+
+// Replace is like [Ensure], but first replaces the key if its public half is shared. The new key takes the path
+// of the old key. If a reboot brings the old key back, OpenBao has then recorded the new key for only one boot.
+func Replace(root string, shared loginkey.Public) (Offer, error) {
+	offer, err := Ensure(root)
+	if err != nil || offer.Public != shared {
+		return offer, err
+	}
+	path := Find(root)
+	temp, err := writeNewKey(filepath.Dir(path))
+	if err != nil {
+		return Offer{}, err
+	}
+	if err := os.Rename(temp, path); err != nil {
+		_ = os.Remove(temp)
 		return Offer{}, err
 	}
 	return OfferOf(path)

@@ -5,6 +5,8 @@ package loginkeyfile
 import (
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -120,13 +122,51 @@ func TestKeyIsVolatileOnlyInMemoryOrOnOverlay(t *testing.T) {
 	} {
 		root := t.TempDir()
 		mount(root)
+		if !isOnVolatile(root + Path) {
+			t.Errorf("%s: a missing directory is not on its parent's file system", name)
+		}
 		if got := must.Get(Ensure(root))(t); !got.IsVolatile {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
 	// The tests' own directories may be in memory or on an overlay, so no real disk is certain to exist.
-	if isVolatile(unix.EXT4_SUPER_MAGIC) || isVolatile(unix.NFS_SUPER_MAGIC) {
+	if isVolatile(unix.EXT4_SUPER_MAGIC) || isVolatile(unix.NFS_SUPER_MAGIC) || isOnVolatile("/proc/none/login.key") {
 		t.Error("a key on a disk counts as volatile")
+	}
+}
+
+func TestReplaceChangesOnlySharedKey(t *testing.T) {
+	root := t.TempDir()
+	shared := must.Get(Ensure(root))(t).Public
+	own := must.Get(Replace(root, shared))(t)
+	if own.Public == shared || own.Public != storedKey(t, root+Path) {
+		t.Errorf("%v is not a new, stored key", own)
+	}
+	if again := must.Get(Replace(root, shared))(t); again != own {
+		t.Errorf("the key changed from %v to %v", own, again)
+	}
+}
+
+func TestHostWithVolatileEtcKeepsKeyOnLastingVar(t *testing.T) {
+	for name, tc := range map[string]struct {
+		volatile []string
+		prepare  func(root string)
+		want     string
+	}{
+		"new key":      {volatile: []string{Path}, want: FallbackPath},
+		"diskless":     {volatile: []string{Path, FallbackPath}, want: Path},
+		"two disks":    {want: Path},
+		"existing key": {volatile: []string{Path}, prepare: func(root string) { must.OK(t, create(root+Path, 0o755)) }, want: Path},
+		"broken /var":  {volatile: []string{Path}, prepare: func(root string) { must.OK(t, os.Symlink("missing", root+"/var")) }, want: Path},
+	} {
+		root := t.TempDir()
+		if tc.prepare != nil {
+			tc.prepare(root)
+		}
+		got := must.Get(ensure(root, func(path string) bool { return slices.Contains(tc.volatile, strings.TrimPrefix(path, root)) }))(t)
+		if Find(root) != root+tc.want || got.Public != storedKey(t, root+tc.want) {
+			t.Errorf("%s: got %v in %s", name, got, Find(root))
+		}
 	}
 }
 
