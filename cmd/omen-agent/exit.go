@@ -27,7 +27,7 @@ const (
 	// exitProbe means that a service failed its check. Any newly installed certificates were rolled
 	// back.
 	exitProbe   = 8
-	exitWaiting = 9 // "join --no-wait" exited before the host was approved
+	exitWaiting = 9 // "join --no-wait" exited before an operator approved the host, or recorded its login key
 )
 
 // exitCodeByStep maps a failed renewal step to its exit code. The login steps are not listed,
@@ -81,6 +81,8 @@ func hintFor(err error) string {
 		return "" // every problem was already printed with its own hint
 	case errors.Is(err, errUsage) && errhint.Of(err) == "":
 		return "run \"omen-agent help\" to list the commands"
+	case errors.Is(err, join.ErrWaiting) && errors.As(err, new(*agent.UnrecordedKeyError)):
+		return unrecordedKeyHint(err)
 	case errors.Is(err, join.ErrContinuesInBackground):
 		return "ask an operator to run \"omen approve <host>\" and enter the code shown here. The join then continues in the background. To follow it: journalctl -u omen-agent-join"
 	case errors.Is(err, join.ErrWaiting):
@@ -102,6 +104,14 @@ func hintFor(err error) string {
 	default:
 		return tpmHint(err)
 	}
+}
+
+// unrecordedKeyHint returns the hint for a join that has stopped waiting for its login key to be recorded.
+func unrecordedKeyHint(err error) string {
+	if errors.Is(err, join.ErrContinuesInBackground) {
+		return errhint.Of(err) + ". The join then continues in the background. To follow it: journalctl -u omen-agent-join"
+	}
+	return errhint.Of(err) + ". Then run the same command here again"
 }
 
 // verificationHint returns the hint for an issued certificate that failed verification. joined is

@@ -17,6 +17,7 @@ import (
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/settings"
@@ -29,7 +30,7 @@ type joinCommand struct {
 	URL    string   `arg:"" name:"url" help:"Address of OpenBao, such as https://bao.example.test:8200."`
 	Hash   string   `arg:"" name:"hash" help:"SHA-256 of the join document, which lists OpenBao's addresses and CAs."`
 	Word   []string `arg:"" optional:"" name:"profile" help:"Profiles of the services on this host, such as nginx. You can also pass trust, secret:NAME, quarantine, keylime-push-agent or keylime:KEY=VALUE. Prefix one of these with no- to turn it off."`
-	NoWait bool     `help:"Exit with code 9 instead of waiting for approval. With systemd, omen-agent-join.service then waits and finishes the join."`
+	NoWait bool     `help:"Exit with code 9 instead of waiting for an operator to approve the host or to record its login key. With systemd, omen-agent-join.service then waits and finishes the join."`
 	Device string   `help:"TPM to use instead of /dev/tpmrm0: a device, unix:PATH or tcp:HOST:PORT." placeholder:"DEV"`
 
 	Settings    string   `placeholder:"FILE" help:"Merge this file from \"omen settings\" into agent.toml. Use - for standard input."`
@@ -56,6 +57,9 @@ func (c *joinCommand) Run(inv *invocation) error {
 	joiner.KeepStopped = c.KeepStopped
 	joiner.Device = c.Device
 	joiner.Wait = !c.NoWait
+	if os.Getenv(loginkey.NoWaitVariable) != "" {
+		joiner.OnUnrecordedKey = nil
+	}
 	joiner.TrustRoots = joindoc.Digests(c.TrustRoot)
 	return inv.showJoinResult(joiner.Start(inv.ctx))
 }
@@ -106,7 +110,7 @@ func (*continueCommand) Run(inv *invocation) error {
 func (inv *invocation) newJoin() *join.Join {
 	return &join.Join{
 		ConfigPath: inv.cli.Config, Version: version, OnPendingApproval: inv.showApprovalCode, WatchProgress: inv.startProgress, Log: inv.log,
-		LocalChecks: doctor.Doctor{ConfigPath: inv.cli.Config, Hint: hintFor}.JoinAlarms,
+		OnUnrecordedKey: inv.showUnrecordedKey, LocalChecks: doctor.Doctor{ConfigPath: inv.cli.Config, Hint: hintFor}.JoinAlarms,
 	}
 }
 
@@ -141,6 +145,25 @@ func (inv *invocation) showApprovalCode(code attest.Code, willWait bool) error {
 		return errors.New("cannot show the code that an operator needs to approve this host")
 	}
 	return err
+}
+
+// unrecordedKey is the JSON output for a host that is waiting for an operator to record its login key.
+type unrecordedKey struct {
+	LoginKey loginkey.Public `json:"login_key"`
+}
+
+// showUnrecordedKey is like showApprovalCode. A command that does not wait prints the hint with its error.
+func (inv *invocation) showUnrecordedKey(key loginkey.Public, hint string, willWait bool) error {
+	if willWait && inv.cli.Output == "json" {
+		inv.log.Info("an operator has to record this host's login key", "login_key", key, "remedy", hint)
+		return nil
+	}
+	return printResult(inv, unrecordedKey{key}, func(w io.Writer, _ unrecordedKey) {
+		termsafe.Fprintf(w, "login key %s        waiting for an operator to record this key\n", key)
+		if willWait {
+			termsafe.Fprintf(w, "hint: %s\n", hint)
+		}
+	})
 }
 
 func printJoinResult(w io.Writer, result *join.Result) {

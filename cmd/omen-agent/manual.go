@@ -43,7 +43,7 @@ func exitCodeEntries() []clidoc.Entry {
 		0: "Success.", exitOther: "Unexpected error.", exitUsage: "Invalid command line or configuration.", exitRefused: "OpenBao refused the login or a request.",
 		exitUnreachable: "OpenBao is unreachable or sealed.", exitTPM: "The TPM is unavailable or failed.", exitIssuing: "A certificate could not be issued, or was not as requested.",
 		exitInstall: "A certificate could not be installed.", exitProbe: "A service is not using the new or installed certificate. The message says whether it was rolled back.",
-		exitWaiting: "This host is still waiting for approval (\"join --no-wait\").",
+		exitWaiting: "This host is still waiting for an operator to approve it, or to record its login key (\"join --no-wait\").",
 	} {
 		entries = append(entries, clidoc.Entry{Name: strconv.Itoa(code), Text: text})
 	}

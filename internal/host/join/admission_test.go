@@ -5,12 +5,15 @@ package join
 import (
 	"errors"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/shared/loginkey"
 )
 
 // TestRetryBacksOffUntilPermanentError checks that the delay grows from seconds to at most a
@@ -69,5 +72,29 @@ func TestRetryWindowWithoutWait(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestJoinWaitsForLoginKeyAndShowsEachKeyOnce(t *testing.T) {
+	var keys []loginkey.Public
+	j := &Join{OnUnrecordedKey: func(key loginkey.Public, _ string, _ bool) error {
+		keys = append(keys, key)
+		return nil
+	}}
+	refusal := &bao.Error{Kind: bao.KindRefused, Rule: attest.RuleLoginKey}
+	var shown requestToOperator
+	for _, key := range []loginkey.Public{"first", "first", "second"} {
+		if err := j.askOperator("", &agent.UnrecordedKeyError{Key: key, Err: refusal}, &shown); !errors.Is(err, ErrWaiting) {
+			t.Errorf("got %v", err)
+		}
+	}
+	if !slices.Equal(keys, []loginkey.Public{"first", "second"}) {
+		t.Errorf("has shown %v", keys)
+	}
+	if err := j.askOperator("", refusal, &shown); errors.Is(err, ErrWaiting) {
+		t.Error("a host that cannot store a key waits")
+	}
+	if err := new(Join).askOperator("", &agent.UnrecordedKeyError{Key: "first", Err: refusal}, &shown); errors.Is(err, ErrWaiting) {
+		t.Error("a join over SSH waits")
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/joindoc"
+	"funlab.casa/omen/internal/shared/loginkey"
 	"funlab.casa/omen/internal/shared/observed"
 	"funlab.casa/omen/internal/util/sitefile"
 )
@@ -32,6 +33,9 @@ type Join struct {
 	// OnPendingApproval is called once with the approval code if an operator has to approve this
 	// host. willWait is the value of Wait.
 	OnPendingApproval func(code attest.Code, willWait bool) error
+	// OnUnrecordedKey is like OnPendingApproval, for a login key that an operator has to record. hint tells
+	// how. If OnUnrecordedKey is nil, the refusal of the key ends the join.
+	OnUnrecordedKey func(key loginkey.Public, hint string, willWait bool) error
 	// LocalChecks is [agent.Agent.LocalChecks] for the reports that the join sends. It may be nil.
 	LocalChecks func(context.Context, *agent.State) []agent.Alarm
 	// WatchProgress is called before the first renewal, so that the caller can display its steps.

@@ -4,8 +4,11 @@ package join
 
 import (
 	"os"
+	"reflect"
+	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
 )
@@ -54,5 +57,19 @@ func TestHandOverReplacesOnlyOtherCommand(t *testing.T) {
 			}
 			wantCalls(t, systemd, tc.wantCalls)
 		})
+	}
+}
+
+func TestSavedJoinKeepsItsOptions(t *testing.T) {
+	saved := &Join{
+		ConfigPath: t.TempDir() + "/agent.toml", Device: "/dev/tpm0", TrustRoots: []string{"00"}, KeepStopped: true,
+		Command:       must.Get(ParseCommand("https://bao.example.test:8200", strings.Repeat("0", 64), nil))(t),
+		Customization: Customization{Prune: true, Force: true, Remove: []string{"nginx"}, Renew: []string{"haproxy"}},
+	}
+	writeFile(t, saved.pendingJoinPath(), string(saved.encodePendingJoin()))
+	loaded := &Join{ConfigPath: saved.ConfigPath}
+	must.OK(t, loaded.loadPendingJoin())
+	if !reflect.DeepEqual(loaded, saved) {
+		t.Errorf("got %+v, want %+v", loaded, saved)
 	}
 }
