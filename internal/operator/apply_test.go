@@ -304,7 +304,7 @@ func (*fakeRunner) StartAgent(context.Context, *fleet.Host) (bool, error) { retu
 
 func (*fakeRunner) Disconnect(context.Context, *fleet.Host) {}
 
-func (r *fakeRunner) EnsureLoginKey(ctx context.Context, h *fleet.Host) (*remote.Identity, error) {
+func (r *fakeRunner) EnsureLoginKey(ctx context.Context, h *fleet.Host, _ loginkey.Public) (*remote.Identity, error) {
 	identity, err := r.Identify(ctx, h)
 	if err != nil {
 		return nil, err

@@ -27,6 +27,7 @@ func TestSettingsInNonDefaultSetups(t *testing.T) {
 	for name, test := range map[string]func(*fixture){
 		"trust with an unconstrained root": testTrustAnyName,
 		"login_key by default":             testDefaultLoginKey,
+		"login_key of a cloned disk":       testClonedLoginKey,
 		"login_key without SSH":            testLoginKeyWithoutSSH,
 		"login_key through a host's life":  testLoginKeyThroughHostsLife,
 		"login_key with a new TPM":         testNewTPMWaitsForLoginKey,

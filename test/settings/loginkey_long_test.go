@@ -40,6 +40,9 @@ func testLoginKeyWithoutSSH(f *fixture) {
 	h.wantOnlyRootAdmitted()
 
 	h.run(exitRefused, "rm "+loginkeyfile.Path+" && omen-agent login")
+	const exitWaiting = 9
+	f.wantContains(h.run(exitWaiting, join+" --renew nginx"), strings.TrimSpace(h.loginKeyLine()))
+	h.run(exitRefused, loginkey.NoWaitVariable+"=1 "+join+" --renew nginx")
 	f.wantContains(f.apply(table+h.loginKeyLine()), "replace the login key")
 	h.wantOnlyRootAdmitted()
 }
@@ -61,7 +64,7 @@ mount --bind -o ro /run/intruder/etc.$$ /etc/omen-agent; mount --bind /run/intru
 	f.wantContains(h.run(exitRefused, "omen-agent login"), strings.TrimSpace(h.loginKeyLine()))
 	h.run(0, asIntruder)
 	f.wantContains(f.runAsOperator(10, "omen status"), "Run: omen apply "+h.Name)
-	f.wantContains(f.apply(h.fleetTable(), h.Name), "replaced the login key")
+	f.wantContains(f.runAsOperator(10, "omen apply --yes "+h.Name), "omen quarantine "+h.Name+" --revoke")
 	h.run(exitRefused, asIntruder)
 	h.wantOnlyRootAdmitted()
 
@@ -69,6 +72,32 @@ mount --bind -o ro /run/intruder/etc.$$ /etc/omen-agent; mount --bind /run/intru
 	f.runAsOperator(0, "bao write auth/tpm/host/"+h.Name+"/replace tpm_ids="+successor.tpmID())
 	successor.run(0, strings.TrimSpace(f.runAsOperator(0, "omen join-command nginx"))+" --no-wait")
 	successor.wantOnlyRootAdmitted()
+}
+
+// testClonedLoginKey covers a clone that joins over SSH, and a clone whose key OpenBao has already recorded.
+func testClonedLoginKey(f *fixture) {
+	f.initialize()
+	template, clone := f.newHost(), f.newHost()
+	f.apply(template.fleetTable())
+	shared := template.loginKeyLine()
+	copyKey := "umask 077; echo '" + template.run(0, "cat "+loginkeyfile.Path) + "' >" + loginkeyfile.Path
+	tables := template.fleetTable() + clone.fleetTable()
+	wantOwnKeys := func(output string) {
+		f.wantContains(output, "the host had the same key as "+template.Name)
+		if template.loginKeyLine() != shared || clone.loginKeyLine() == shared {
+			f.Errorf("the clone must lose %s, and the template must keep it", shared)
+		}
+		clone.run(0, "omen-agent login")
+	}
+	clone.run(0, copyKey)
+	wantOwnKeys(f.apply(tables))
+
+	keyPath := loginkey.Path("auth/tpm", clone.Name)
+	clone.run(0, copyKey)
+	f.runAsOperator(0, "bao delete "+keyPath+" && bao write -f "+keyPath+"/default")
+	clone.run(0, "omen-agent login")
+	f.wantContains(f.runAsOperator(10, "omen status"), "same login key as "+template.Name)
+	wantOwnKeys(f.apply(tables, template.Name, clone.Name))
 }
 
 func testLoginKeyThroughHostsLife(f *fixture) {

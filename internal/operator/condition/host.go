@@ -35,7 +35,7 @@ func OfRecord(h openbao.Host) Code {
 // joinDue is the time after which the first login of an approved host is late.
 const joinDue = 5 * time.Minute
 
-// IsJoining reports whether a host has just been approved, so that its join command will log in by itself.
+// IsJoining reports whether a host has just been approved, so that a waiting join command may still log in.
 func IsJoining(h openbao.Host, now time.Time) bool {
 	if h.HasLoggedIn() || h.LastRefusal != nil {
 		return false
@@ -106,7 +106,7 @@ func NeedsAssessment(h openbao.Host, now time.Time) bool {
 	switch {
 	case h.IsBlocked(): // every command shows that already
 		return false
-	case h.LastRefusal != nil:
+	case h.LastRefusal != nil, h.LoginKey.HasRefusal():
 		return true
 	case h.Report == nil:
 		return false

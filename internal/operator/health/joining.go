@@ -16,7 +16,9 @@ import (
 // noteFirstLogin adds the finding for an enrolled host that has never logged in.
 func (c *checker) noteFirstLogin(h *host) {
 	if condition.IsJoining(h.Host.Host, c.Time) {
-		c.add(NotChecked, StepLogin, h.Name, "The host was approved %s ago, and finishes joining by itself.", c.formatAge(h.Enrolled)).isWaiting = true
+		c.add(NotChecked, StepLogin, h.Name, "The host was approved %s ago, and has not logged in yet.", c.formatAge(h.Enrolled)).
+			withHint("A join that is still waiting finishes within about a minute. " +
+				"If the join command has exited without systemd, as in an installer's chroot, run it on the host again.").isWaiting = true
 		return
 	}
 	level := NotChecked

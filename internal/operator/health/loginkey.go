@@ -3,7 +3,9 @@
 package health
 
 import (
+	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/alarm"
 )
@@ -38,10 +40,50 @@ func (c *checker) checkLoginKey(h *host) {
 	case h.LoginKey == nil && h.HasLoggedIn():
 		c.explainMissingLoginKey(h)
 	}
-	if h.LoginKey != nil && !h.LoginKey.RefusedAt.IsZero() {
+	switch {
+	case !h.LoginKey.HasRefusal():
+	case h.LoginKey.RefusedAt.IsZero():
+		c.add(Problem, StepLogin, h.Name, "The host was refused for its login key, and has not logged in with the key that an operator has recorded since.").
+			withHint("A join that is still waiting finishes within about a minute. " +
+				"If the host was reinstalled and no join is waiting, run its join command again. Otherwise, make the host log in now.").withHostCommand(runline.AgentReport())
+	default:
 		c.explainLoginKeyRefusal(h, entry)
 	}
 }
+
+// checkSharedLoginKeys finds the hosts that have the login key of another host.
+func (c *checker) checkSharedLoginKeys() {
+	records := map[string]openbao.Host{}
+	for _, h := range c.hosts {
+		records[h.Name] = h.Host.Host
+	}
+	owners := condition.LoginKeyOwners(records)
+	for _, h := range c.hosts {
+		if h.IsBlocked() || h.LoginKey.RequiredKey() == "" {
+			continue
+		}
+		if owner := owners[h.LoginKey.RequiredKey()][0]; owner != h.Name {
+			c.explainSharedLoginKey(h, owner)
+		}
+	}
+}
+
+func (c *checker) explainSharedLoginKey(h *host, owner string) {
+	f := c.add(Warning, StepLogin, h.Name, "The host has the same login key as %s, as a cloned disk does. Whoever can read that key on one host has it for the other.", owner)
+	entry := c.File.Find(h.Name)
+	isReplaceable := entry != nil && entry.SSHSetting != fleet.Off && entry.LoginKey == fleet.Unset
+	// A refusal has its own finding, which knows whether it is safe to name the host.
+	if isReplaceable && !h.LoginKey.HasRefusal() {
+		f.withHint("Give the host its own key over SSH. Without SSH, " + cloneSection).withCommand(runline.Apply(h.Name))
+		return
+	}
+	f.withHint("The host needs its own key: " + cloneSection)
+}
+
+const (
+	cloneSection  = `see "Golden images, clones and snapshots" in /usr/share/doc/omen/docs/tpms.md.`
+	repairSection = `see "Repair a lost login key" in /usr/share/doc/omen/docs/secrets.md.`
+)
 
 func (c *checker) addKeylessProblem(h *host, cause string) *Finding {
 	f := c.add(Problem, StepLogin, h.Name, "%s, so any process that can use the TPM can log in as the host.", cause)
@@ -67,6 +109,9 @@ func (c *checker) explainLoginKeyRefusal(h *host, entry *fleet.Host) {
 	if h.LoginKey.FromLogin {
 		f.Message += " An intruder may also have logged in first, and hold the recorded key."
 	}
+	if h.LoginKey.IsContested() {
+		f.Message += " The recorded key was used after a refusal. If root does not have it, change the host's secrets and revoke its certificates."
+	}
 	switch {
 	case h.LoginKey.UsedSince && !h.LoginKey.FromLogin:
 		f.Level = Warning
@@ -76,8 +121,8 @@ func (c *checker) explainLoginKeyRefusal(h *host, entry *fleet.Host) {
 	case c.Keylime.Record(h.Name).ProvenViolation() != nil:
 		f.withHint("Keylime has found a violation on this host. Investigate the host before you record a new key.")
 	case entry.SSHSetting == fleet.Off, entry.LoginKeyValue != "":
-		f.withHint(`To make OpenBao require the key that root on the host has now, see "Repair a lost login key" in /usr/share/doc/omen/docs/secrets.md.`).withHostCommand(runline.AgentLoginKey())
+		f.withHint("To make OpenBao require the key that root on the host has now, " + repairSection).withHostCommand(runline.AgentLoginKey())
 	default:
-		f.withHint("Make OpenBao require the key that root on the host has now.").withCommand(runline.Apply(h.Name))
+		f.withHint("Make OpenBao require the key that root on the host has now. Without SSH, " + repairSection).withCommand(runline.Apply(h.Name))
 	}
 }

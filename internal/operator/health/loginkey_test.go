@@ -5,12 +5,14 @@ package health
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/keylimestatus"
 	"funlab.casa/omen/internal/operator/runline"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/loginkey"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 func TestLoginKeyFindings(t *testing.T) {
@@ -33,6 +35,10 @@ func TestLoginKeyFindings(t *testing.T) {
 		"intruder has logged in first": {change: func(f *fixture) {
 			f.web.LoginKey = &loginkey.Status{DefaultKey: "ed25519-aa", FromLogin: true, RefusedAt: f.Time, UsedSince: true}
 		}, text: "logged in first", command: "omen apply web"},
+		"old key used after root's refusal": {change: func(f *fixture) { f.web.LoginKey.UsedAfterOtherKey = true }, text: "revoke", command: "omen apply web"},
+		"new key has not signed": {change: func(f *fixture) {
+			f.web.LoginKey = &loginkey.Status{Public: "ed25519-aa", AwaitsLogin: true}
+		}, text: "has not logged in with the key", command: runline.AgentReport().String()},
 		"true, but the key is from a login": {change: func(f *fixture) {
 			f.web.LoginKey = &loginkey.Status{DefaultKey: "ed25519-aa"}
 			f.file.Hosts[0].LoginKey = fleet.On
@@ -60,6 +66,21 @@ func TestLoginKeyFindings(t *testing.T) {
 				t.Errorf("%q", describe(r))
 			}
 		})
+	}
+}
+
+func TestSharedLoginKeyIsReportedForTheNewcomer(t *testing.T) {
+	for ssh, wantCommand := range map[fleet.Switch]string{fleet.Unset: "omen apply web", fleet.Off: ""} {
+		f := newFixture(t)
+		f.file.Hosts[0].SSHSetting = ssh
+		template := *f.web
+		template.Name = "zz-template"
+		f.web.Enrolled = template.Enrolled.Add(time.Hour)
+		f.Hosts = append(f.Hosts, &template)
+		shared := lists.Filter(Assess(f.Snapshot, f.file).Findings, func(f *Finding) bool { return strings.Contains(f.Message, "same login key") })
+		if len(shared) != 1 || shared[0].Host != "web" || shared[0].Level != Warning || shared[0].Command != wantCommand {
+			t.Errorf("ssh %v: got %+v", ssh, shared)
+		}
 	}
 }
 

@@ -23,7 +23,7 @@ type Identity struct {
 	// ek_certificate yet. The host cannot log in until [Client.SetEKCertificate] is called.
 	CertificateMissing bool `json:"certificate_missing"`
 
-	// These fields are for [Client.EnsureLoginKey].
+	// LoginKey is empty if the host has none yet.
 	LoginKey         loginkey.Public `json:"login_key"`
 	LoginKeyVolatile bool            `json:"login_key_volatile"` // whether a reboot may delete the key
 	ResetCount       uint32          `json:"reset_count"`

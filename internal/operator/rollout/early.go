@@ -54,6 +54,9 @@ func (a *applier) runEarlyPhase(bao *openbao.Client, d *planner.HostDiff, phase 
 		if openbao.IsUnreachable(err) {
 			bao.Fail(err)
 		}
+		if err == nil {
+			a.noteListedKey(d, step, r)
+		}
 		if r.Err == nil {
 			r.Err = err
 		}

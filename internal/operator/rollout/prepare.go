@@ -47,6 +47,9 @@ func (a *applier) prepare(bao *openbao.Client, h *fleet.Host, d *planner.HostDif
 	if err := a.checkTPM(h, name, r.TPM); err != nil {
 		return err
 	}
+	if h.LoginKey == fleet.Unset && a.observed.LoginKeyOf(h) == nil { // the join's login records the key
+		a.replaceSharedKey(bao, h, r.identity, r)
+	}
 	return a.prepareEK(bao, h, a.observed.Hosts[name], r.identity)
 }
 

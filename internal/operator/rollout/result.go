@@ -37,6 +37,8 @@ type Result struct {
 	SSHCause       error    `json:"-"` // the error behind SSHError
 
 	HeldBack bool `json:"held_back,omitempty"` // whether omen has skipped the host, so that it keeps serving a moved name
+	// IntruderLoggedIn is true if a login key that the rollout has replaced was still in use after root was refused.
+	IntruderLoggedIn bool `json:"intruder_logged_in,omitempty"`
 
 	// The sentences of the host's steps, apart from those in InEffect. Done is set only if the host was not
 	// updated. A step is unfinished if it has failed, and may have had an effect.
