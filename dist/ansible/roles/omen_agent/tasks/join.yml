@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 
-# Exit code 9 means that the host needs approval. omen-agent-join.service then waits and joins.
+# Exit code 9 means that an operator must approve the host, or record its login key.
+# omen-agent-join.service then waits and joins.
 - name: Run omen-agent join
   ansible.builtin.command:
     argv: "{{ ['omen-agent', '--output=json', 'join', '--no-wait'] + omen_agent_flags + ['--'] + omen_agent_join_arguments }}"
@@ -33,7 +34,14 @@
     - name: Show the approval code
       ansible.builtin.debug:
         msg: Run 'omen approve {{ inventory_hostname_short }}' and enter the code {{ omen_agent_result.code }}
-      when: omen_agent_join.rc == 9
+      when: omen_agent_result.code is defined
+
+    - name: Show the login key that OpenBao has refused
+      ansible.builtin.debug:
+        msg: >-
+          The host waits until its login key {{ omen_agent_result.login_key }} is recorded.
+          See "Repair a lost login key" in secrets.md in Omen's manual.
+      when: omen_agent_result.login_key is defined
 
     - name: Show certificates that are installed but not in use
       ansible.builtin.debug:
