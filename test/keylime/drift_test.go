@@ -95,6 +95,24 @@ func TestEnforcedPolicyIsReported(t *testing.T) {
 	c.waitUntilShown("deleted", "after it had failed attestation")
 }
 
+func TestQuoteWithoutIMAPCRIsRejected(t *testing.T) {
+	c := newAttestedEnv(t)
+	restartWith := func(sql string) {
+		c.killVerifier()
+		c.runSQL(c.ctx, t, verifierDatabase, sql)
+		c.renew(c.ctx, t, c.Spire)
+	}
+	t.Log("an earlier omen-agent has added the host")
+	restartWith(`update verifiermain set tpm_policy = replace(tpm_policy, '\"10\":[],', '')`)
+	c.waitUntilShown(attestedWithBase, "accepts a quote without PCR 10")
+	c.applyPolicy("base")
+	c.waitUntilShown(attestedWithBase, "")
+
+	t.Log("the Keylime agent quotes only the PCRs in the mask, so it now leaves out PCR 10")
+	restartWith(`update verifiermain set tpm_policy = replace(tpm_policy, '0x400', '0x0')`)
+	c.waitUntilShown("failing", "missing_pcrs")
+}
+
 func TestProblemsRaiseAlarmsWithoutQuarantine(t *testing.T) {
 	ctx, env := newTestEnv(t, "", 10*time.Minute)
 	must.OK(t, env.agent.Measure("/usr/lib/modules/6.1.0/kernel/fs/ext4/ext4.ko"))

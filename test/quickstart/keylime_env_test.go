@@ -211,7 +211,8 @@ func (e *keylimeEnv) waitForAgentRecord(uuid string, done func(agentRecord) bool
 			return false
 		}
 		last = response.Results
-		last.TPMPolicy = strings.ReplaceAll(last.TPMPolicy, " ", "") // the verifier stores the JSON verbatim
+		last.TPMPolicy = strings.ReplaceAll(last.TPMPolicy, " ", "")        // the verifier stores the JSON verbatim
+		last.TPMPolicy = strings.Replace(last.TPMPolicy, `"10":[],`, "", 1) // Omen lists PCR 10, and keylime_tenant cannot
 		return done(last)
 	})
 	return last

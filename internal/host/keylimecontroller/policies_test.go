@@ -31,7 +31,7 @@ func TestMigrationStopsUnlessPoliciesCanBeKept(t *testing.T) {
 }
 
 func TestManualPolicyIsReplacedOnlyOnRequest(t *testing.T) {
-	const withIMA, withoutIMA = `{"mask":"0x400"}`, `{"mask":"0x0"}`
+	const withIMA, withoutIMA = `{"10":[],"mask":"0x400"}`, `{"mask":"0x0"}`
 	for steps, want := range map[string]keylimestate.Policies{
 		"by-hand uses-boot-policy boot-file":                  {Boot: bootPolicyCopy, TPM: withoutIMA},
 		"by-hand uses-ima policy":                             {Runtime: "base", TPM: withIMA},
@@ -112,6 +112,33 @@ func TestSecondMigrationRestoresKeptRuntimePolicy(t *testing.T) {
 		f.poll()
 		if got := f.agent().RuntimePolicy; got != runtimePolicyCopy {
 			t.Errorf("%s: got the policy %q, and the outcome %q", update, got, f.outcome())
+		}
+	}
+}
+
+func TestRuntimePolicyRequiresIMAPCR(t *testing.T) {
+	for _, tc := range []struct{ manual, runtime, want string }{
+		{"", "base", `{"10":[],"mask":"0x400"}`},
+		{`{"15":["00"],"mask":"0x8000"}`, "base", `{"10":[],"15":["00"],"mask":"0x8400"}`},
+		{`{"10":["00"],"mask":"0x400"}`, "base", `{"10":["00"],"mask":"0x400"}`},
+		{`{"10":[],"mask":"0x400"}`, "", `{"mask":"0x0"}`},
+	} {
+		request := new(addRequest)
+		if err := request.setPolicies(keylimestate.Policies{TPM: tc.manual}, tc.runtime, false); err != nil || request.TPMPolicy != tc.want {
+			t.Errorf("%+v: got %s, %v", tc, request.TPMPolicy, err)
+		}
+	}
+}
+
+func TestIMAPCRIsReportedAsVerifierHasIt(t *testing.T) {
+	for steps, want := range map[string]keylimestate.IMAPCR{
+		"":           "",
+		"old-policy": keylimestate.IMAPCROptional,
+		"old-policy policy new-settings poll passes":    keylimestate.IMAPCRRequired,
+		"old-policy policy new-settings violation poll": keylimestate.IMAPCROptional,
+	} {
+		if got := runScenario(t, steps).web().Status.IMAPCR; got != want {
+			t.Errorf("%s: got %q, want %q", steps, got, want)
 		}
 	}
 }

@@ -25,6 +25,13 @@ func (e attestationExplainer) explainAttested(a *Attestation) {
 		if kept := e.describeRestoredPolicies(a); kept != "" {
 			a.Hint += " That also restores " + kept + ". " + DropKeptHint
 		}
+	case e.MayEvadePolicy():
+		a.Detail = "the verifier accepts a quote without PCR 10, and then skips the host's runtime policy"
+		a.Severe = true
+		a.setHint("Apply the fleet file, which makes the verifier require that PCR.", runline.Apply())
+		if e.Status.IMAPCR == "" {
+			a.setHint("Upgrade omen-agent on the tenant's host. Then apply the fleet file, which makes the verifier require that PCR.", runline.Command{})
+		}
 	case e.Status.IMA == keylimestate.IMANoPrograms:
 		a.Detail = "the host has a runtime policy, but its IMA log lists no programs, so any program passes"
 		a.Severe = true
