@@ -72,3 +72,14 @@ func TestPushHostRecoversFromPowerLossButNotFromViolation(t *testing.T) {
 	c.waitForAgentStatus(c.ctx, t, 2*time.Minute, func(s agentStatus) bool { return s.LastQuote > bootedAt })
 	c.pollUntilAlarm("Keylime fails auth, which is quarantined")
 }
+
+func TestRestoredServersAttestPushHost(t *testing.T) {
+	c := newControllerEnv(t, withPushMode)
+	must.Get(c.Auth.RunAgent(c.ctx, "login", "--print"))(t)
+	must.OK(t, c.agent.Measure("/usr/bin/false"))
+	c.attestWithBasePolicy("")
+	c.backUpDatabases()
+	must.OK(t, c.agent.Measure("/usr/bin/true"))
+	c.restoreDatabases(forgetIMAPositions)
+	c.checkAttestationGoesOn()
+}

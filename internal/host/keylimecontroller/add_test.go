@@ -117,3 +117,13 @@ func TestAgentWithoutCommonAPIVersionIsRejected(t *testing.T) {
 		t.Errorf("got %q", detail)
 	}
 }
+
+// A registrar that was restored from a backup has the certificate from before the host's last renewal.
+func TestAgentMayPresentRenewedCertificate(t *testing.T) {
+	checkOutcomes(t, map[string]string{
+		"given-up renewed-since":          "pending DELETE ADD",
+		"given-up renewed-since other-ca": "given-up unreachable",
+		"given-up renewed-since other-ak": "given-up no-quote",
+		"given-up other-name":             "given-up unreachable",
+	})
+}
