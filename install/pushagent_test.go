@@ -75,6 +75,17 @@ func TestPushAgentRestartsOnRootChange(t *testing.T) {
 	}
 }
 
+func TestUnchangedPushAgentRestartsOnRequest(t *testing.T) {
+	t.Parallel()
+	h := newTestHost(t)
+	item := h.pushAgentItem(h.ca.RootPEM)
+	h.renewAndListRestarts(item)
+	item.Restart = true
+	if got := h.renewAndListRestarts(item); !cmp.Equal(got, []string{keylime.PushAgent}) {
+		t.Errorf("restarted: %v", got)
+	}
+}
+
 // TestPushAgentEarlyExitCausesRollback checks that an exit soon after the start is detected, even
 // though a push agent has no port to probe.
 func TestPushAgentEarlyExitCausesRollback(t *testing.T) {

@@ -115,6 +115,17 @@ func TestJoinLeavesOtherSetsAlone(t *testing.T) {
 	}
 }
 
+func TestOnlyJoinRestartsUnchangedPushAgent(t *testing.T) {
+	a, _ := newAgentWithThreeSets(t)
+	set := certSet{items: []install.Item{{Name: "push", Profile: program.PushAgent}, {Name: "web", Profile: install.General}}}
+	for reason, want := range map[Reason]bool{{causeJoin, "push"}: true, {causeJoin, "web"}: false, {CauseCommand, "push"}: false} {
+		items := must.Get(a.newRenewal(reason).installItems(set))(t)
+		if items[0].Restart != want || items[1].Restart {
+			t.Errorf("%v restarts the push agent: %t, and the web server: %t", reason, items[0].Restart, items[1].Restart)
+		}
+	}
+}
+
 func TestSetWithLostRecordIsNotRemovedAsNew(t *testing.T) {
 	for _, lost := range []string{"web/" + record.OriginalName, "web"} {
 		a, root := newAgentWithInstalledSets(t)

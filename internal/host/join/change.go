@@ -249,6 +249,8 @@ func (c *change) needsRenewal(cert *config.Certificate, want request, has facts,
 		return true
 	case slices.Contains(want.Renew, profile.Name):
 		return true
+	case cert.Profile == program.PushAgent && slices.Contains(want.Renew, program.PushAgentName):
+		return true
 	case slices.Contains(has.outdated, cert.Name):
 		// An unlisted certificate may have lost its PKI role, and would then be outdated forever.
 		return want.lists(cert.ProfileName()) || cert.Usage() == config.UsageRoot

@@ -48,6 +48,19 @@ func TestKeylimeAgentReplacesTheOther(t *testing.T) {
 	}
 }
 
+func TestPushAgentIsRenewedOnlyOnRequest(t *testing.T) {
+	h := newPlannedHost(t, must.Get(fleet.Parse("fleet.toml", []byte(plannedFleet)))(t))
+	profiles := []string{"nginx", keylime.PushAgent}
+	first := h.join(profiles, Customization{Settings: settings.Set{}})
+	h.has.text = first.configText
+	h.has.record = first.settings.Record
+	for _, renew := range [][]string{nil, {"push-agent"}} {
+		if c := h.join(profiles, Customization{Settings: settings.Set{}, Renew: renew}); !slices.Equal(c.renew, renew) {
+			t.Errorf("renews %q, want %q", c.renew, renew)
+		}
+	}
+}
+
 func checkAgentReplaced(t *testing.T, c *change, successor string) {
 	t.Helper()
 	if !slices.Equal(c.renew, []string{successor}) {

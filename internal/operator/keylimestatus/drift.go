@@ -63,9 +63,9 @@ func (e attestationExplainer) describeRestoredPolicies(a *Attestation) string {
 	return strings.Join(parts, " and ")
 }
 
-// explainLostRegistration describes an agent that the verifier has and the registrar lacks.
+// explainLostRegistration describes an agent that the registrar has lost.
 func (e attestationExplainer) explainLostRegistration(a *Attestation) {
-	if !e.Status.Unregistered {
+	if !e.HasLostRegistration() {
 		return
 	}
 	if a.Detail != "" {
@@ -76,9 +76,20 @@ func (e attestationExplainer) explainLostRegistration(a *Attestation) {
 	if e.Status.Violation && !e.NeedsAdd() {
 		return // the hint for the violation matters more
 	}
-	unit := "keylime_agent"
-	if e.Status.Push {
-		unit = "keylime_push_model_agent"
+	restart := termsafe.Command("systemctl", "restart", e.agentUnit())
+	switch {
+	case e.Settings == nil:
+		a.setHintOnHost("On the host, restart the Keylime agent, which registers it again: "+restart, runline.AgentDoctor())
+	case a.EnablesHost:
+		a.Hint = "On the host, restart the Keylime agent, which registers it again: " + restart + "\n" + a.Hint
+	default:
+		a.setHint("Applying the fleet file restarts the Keylime agent over SSH, which registers it again. Without SSH, also run this on the host: "+restart, runline.Apply())
 	}
-	a.setHintOnHost("On the host, restart the Keylime agent, which registers it again: "+termsafe.Command("systemctl", "restart", unit), runline.AgentDoctor())
+}
+
+func (e attestationExplainer) agentUnit() string {
+	if e.Status.Push || (e.Settings != nil && e.Settings.IsPushMode()) {
+		return "keylime_push_model_agent"
+	}
+	return "keylime_agent"
 }

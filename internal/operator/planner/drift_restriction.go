@@ -7,6 +7,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/condition"
 	"funlab.casa/omen/internal/operator/keylimestatus"
+	"funlab.casa/omen/internal/shared/program"
 )
 
 // staysRestricted reports whether OpenBao restricts the host, and the plan does not lift that.
@@ -27,5 +28,8 @@ func (dc *driftCollector) addRestrictionDrift(a *keylimestatus.Attestation) {
 
 // isWithheld reports whether a restriction keeps the host from renewing a certificate.
 func (dc *driftCollector) isWithheld(certificate string) bool {
+	if certificate == program.PushAgentName { // it has only a root, which needs no login
+		return false
+	}
 	return dc.isRestricted && !condition.RenewsWhileRestricted(certificate)
 }

@@ -65,7 +65,7 @@ func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
 			step.announce(aboutServices, "%s: renew, and %s", cert.Name, action)
 		}
 	}
-	if p.host.PushAgent && renewsKeylime {
+	if p.host.PushAgent && (renewsKeylime || slices.Contains(v.renewals, program.PushAgentName)) {
 		step.announce(aboutServices, "restart Keylime's push agent, or start it if it is stopped")
 	}
 	switch others := p.unlistedCertificates(); {
