@@ -19,8 +19,8 @@ var ErrPayloadsStayOn = errors.New("payload scripts stay on")
 // PayloadSettings returns the settings that keep an attested pull agent from running payloads, with which
 // every Keylime administrator could run code on the host. Omen sends none.
 //
-// It returns nothing if the site has changed one of these settings, or overrides the drop-in with one of them.
-// The three work together, so that site has decided about all of them.
+// It omits a setting that is already off. It returns nothing if the site has given any setting a value of its
+// own, or turns it on after the drop-in. The three work together, so that site has decided about all of them.
 func (a Attestation) PayloadSettings(root string, p Profile, environment []string) (settings []Setting, err error) {
 	if p.Name != Agent || !a.Covers(Agent) {
 		return nil, nil
@@ -34,11 +34,18 @@ func (a Attestation) PayloadSettings(root string, p Profile, environment []strin
 		{key: "extract_payload_zip", value: "false", stock: "true"},
 		{key: "allow_payload_revocation_actions", value: "false", stock: "true"},
 	} {
-		isStock := strings.EqualFold(existing.Get(r.key, r.stock), r.stock) || sources.isFromVendor(r.key, root)
+		value := existing.Get(r.key, r.stock)
+		if strings.EqualFold(value, r.value) && !p.hasUnknownValue(r.key, environment) {
+			continue
+		}
+		isStock := strings.EqualFold(value, r.stock) || sources.isFromVendor(r.key, root)
 		if !isStock || sources.overridesDropIn(r.key, DropIn{Profile: p}.path(root)) {
 			return nil, nil
 		}
 		settings = append(settings, Setting{r.key, r.value})
+	}
+	if len(settings) == 0 {
+		return nil, nil
 	}
 	return settings, checkCanSet(root, p, settings[0].Key)
 }

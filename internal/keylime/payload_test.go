@@ -11,19 +11,26 @@ import (
 
 func TestPayloadsAreOffUnlessSiteHasDecided(t *testing.T) {
 	const stock = "payload_script = \"autorun.sh\"\nextract_payload_zip = true\nallow_payload_revocation_actions = true"
+	const noScript, noArchives, noActions = "payload_script = \"\"\n", "extract_payload_zip = false\n", "allow_payload_revocation_actions = false\n"
+	const allOff = noScript + noArchives + noActions
 	for name, tc := range map[string]struct {
-		profile, file, text, variable string
-		withoutAttest, wantOff        bool
+		profile, file, text, variable, want string
+		withoutAttest                       bool
 	}{
-		"nothing set":            {wantOff: true},
-		"Keylime's file":         {text: stock, wantOff: true},
-		"a distribution's value": {file: "../../usr/etc/keylime/agent.conf", text: `payload_script = "run.sh"`, wantOff: true},
+		"nothing set":            {want: allOff},
+		"Keylime's file":         {text: stock, want: allOff},
+		"a distribution's value": {file: "../../usr/etc/keylime/agent.conf", text: `payload_script = "run.sh"`, want: allOff},
 		"another script":         {text: `payload_script = "run.sh"`},
-		"no script":              {text: `payload_script = ""`},
-		"no archives":            {file: "agent.conf.d/10-site.conf", text: "extract_payload_zip = false"},
-		"no revocation actions":  {text: "allow_payload_revocation_actions = false"},
+		"another script, but no revocation actions": {text: noActions + `payload_script = "run.sh"`},
+		"no script":              {text: noScript, want: noArchives + noActions},
+		"no archives":            {file: "agent.conf.d/10-site.conf", text: noArchives, want: noScript + noActions},
+		"no revocation actions":  {text: noActions, want: noScript + noArchives},
+		"off after the drop-in":  {file: "agent.conf.d/60-payloads.conf", text: noActions, want: noScript + noArchives},
+		"all off":                {text: allOff},
 		"turned on again":        {file: "agent.conf.d/60-payloads.conf", text: `payload_script = "autorun.sh"`},
-		"environment file":       {variable: "KEYLIME_AGENT_PAYLOAD_SCRIPT="},
+		"off in the environment": {variable: "KEYLIME_AGENT_EXTRACT_PAYLOAD_ZIP=false", want: noScript + noActions},
+		"environment file":       {text: noScript, variable: "KEYLIME_AGENT_PAYLOAD_SCRIPT="},
+		"on in the environment":  {variable: "KEYLIME_AGENT_PAYLOAD_SCRIPT=autorun.sh"},
 		"without attest":         {withoutAttest: true},
 		"push agent":             {profile: PushAgent},
 	} {
@@ -35,10 +42,7 @@ func TestPayloadsAreOffUnlessSiteHasDecided(t *testing.T) {
 		}
 		profile, _ := Find(cmp.Or(tc.profile, Agent))
 		settings := must.Get(attestation.PayloadSettings(root, profile, []string{tc.variable}))(t)
-		want := dropInHeader + "[agent]\n"
-		if tc.wantOff {
-			want += "payload_script = \"\"\nextract_payload_zip = false\nallow_payload_revocation_actions = false\n"
-		}
+		want := dropInHeader + "[agent]\n" + tc.want
 		if got := string(DropIn{Profile: profile, Settings: settings}.Content()); got != want {
 			t.Errorf("%s: got\n%s", name, got)
 		}
