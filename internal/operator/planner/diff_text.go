@@ -9,6 +9,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/fleet"
+	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -84,13 +85,15 @@ func (d *HostDiff) describeUpgrade() string {
 // fleet.
 func ShortTPMID(id attest.TPMID) string { return string(id[:min(len(id), 15)]) + "…" }
 
-// describeNames returns one line per certificate, such as "nginx: add web3.test". It omits loopback names
-// unless the certificate has no other names.
+// describeNames returns one line per certificate, such as "nginx: add web3.test". It omits the loopback
+// names that each of Keylime's server certificates gets by itself, unless there are no other names.
 func describeNames(verb string, certs []CertificateNames) []string {
 	lines := make([]string, 0, len(certs))
 	for _, n := range certs {
 		names := slices.DeleteFunc(slices.Clone(n.Names), fleet.IsLoopback)
-		if len(names) == 0 {
+		cert, _ := program.CertificateByName(n.Certificate)
+		hasImpliedNames := cert.Keylime && cert.Usage == program.UsageServer
+		if !hasImpliedNames || len(names) == 0 {
 			names = n.Names
 		}
 		lines = append(lines, fmt.Sprintf("%s: %s %s", n.Certificate, verb, strings.Join(names, ", ")))
