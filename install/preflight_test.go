@@ -129,6 +129,15 @@ func TestAgentWaitsForItsRegistrar(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 
+	// With a registrar on this host, the loopback address is no mistake.
+	registrar, _ := keylime.Find(keylime.Registrar)
+	agentOnly := hs.members
+	hs.members = append(hs.members, &member{profile: registrar})
+	if hint := errhint.Of(awaitRegistrar(shortCtx, hs, new(change), hs.services[0])); !strings.Contains(hint, `run "omen apply" without a host's name`) {
+		t.Errorf("got the hint %q", hint)
+	}
+	hs.members = agentOnly
+
 	timer := time.AfterFunc(300*time.Millisecond, func() {
 		if listener, err = net.Listen("tcp", address); err == nil {
 			t.Cleanup(func() { listener.Close() })
