@@ -19,6 +19,13 @@ const (
 	maxLineLength  = 64 << 10 // fits 100 maximum-length names more than twice
 )
 
+// These limits bound the library's memory and time. They leave 30 entries for each of 10,000 hosts, with
+// paths of 100 bytes.
+const (
+	maxEntries   = 300_000
+	maxPathBytes = 32 << 20
+)
+
 // Error describes the first line of the input that exceeds a limit, or that has a string without an end.
 type Error struct {
 	Line    int
@@ -29,8 +36,8 @@ type Error struct {
 // Error returns the message with its line.
 func (e *Error) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Message) }
 
-// Decode is like [toml.Decode], but first checks the text's nesting, and the length of its lines and keys. If
-// that check fails, the error is an *[Error].
+// Decode is like [toml.Decode], but first checks the text's nesting, the length of its lines, and the number
+// and length of its keys. If that check fails, the error is an *[Error].
 func Decode(text string, v any) (toml.MetaData, error) { return new(checker).decode(text, v) }
 
 // DecodeShortValues is like [Decode], but applies the limit on keys to values too.
@@ -43,71 +50,128 @@ func DecodeShortValues(text string, v any) (toml.MetaData, error) {
 type checker struct {
 	limitsValues bool
 
-	line     int
-	isHeader bool  // whether the line is a table's header
-	dots     int   // dots in the current key and in the keys of the open brackets; each dot opens a table
-	brackets []int // for each open bracket, the value of dots before it
+	line      int
+	lineStart int    // offset of the line, or of the end of a multi-line string in it
+	previous  string // the previous token in the line, or ""
+
+	isHeader bool      // whether the line is a table's header
+	table    keyPath   // path of the last header
+	brackets []keyPath // for each open bracket, the path before it
+	path     keyPath   // path of the current key
+
+	entries   int // keys and brackets so far
+	pathBytes int // sum of the lengths of their paths
+}
+
+// A keyPath measures a key together with its parent keys.
+type keyPath struct {
+	dots   int // each dot opens a table
+	length int
 }
 
 func (c *checker) decode(text string, v any) (toml.MetaData, error) {
-	for line := range strings.SplitSeq(blankMultilineStrings(text), "\n") {
-		c.line++
-		if err := c.checkLine(line); err != nil {
-			return toml.MetaData{}, err
-		}
+	if err := c.check(text); err != nil {
+		return toml.MetaData{}, err
 	}
 	return toml.Decode(text, v)
 }
 
-func (c *checker) checkLine(line string) error {
-	if len(line) >= maxLineLength {
-		return c.errorf("split the line", "line is longer than %d bytes", maxLineLength)
+func (c *checker) check(text string) error {
+	// The library skips a byte order mark, so a header may follow it.
+	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
+		text = strings.TrimPrefix(text, mark)
 	}
-	c.isHeader = len(c.brackets) == 0 && strings.HasPrefix(strings.TrimSpace(line), "[")
-	c.startKey()
-	previous := ""
-	for token := range tokens(line) {
-		if token[0] == '#' {
-			break
+	c.line = 1
+	for offset, token := range Tokens(text) {
+		end := offset + len(token)
+		if isMultilineString(token) {
+			c.lineStart = end
 		}
-		if err := c.checkToken(previous, token); err != nil {
+		if end-c.lineStart > maxLineLength {
+			return c.errorf("split the line", "line is longer than %d bytes", maxLineLength)
+		}
+		if token == "\n" {
+			c.startLine(end)
+			continue
+		}
+		if token[0] == '#' {
+			continue
+		}
+		if err := c.checkToken(token); err != nil {
 			return err
 		}
-		previous = token
+		c.line += strings.Count(token, "\n")
+		c.previous = token
 	}
 	return nil
 }
 
-func (c *checker) checkToken(previous, token string) error {
+func (c *checker) checkToken(token string) error {
+	if token == "[" && c.previous == "" && len(c.brackets) == 0 {
+		c.isHeader = true
+		c.path = keyPath{}
+	}
+	mayEndKey := c.isHeader || token == "." || token == "="
+	followsKey := mayEndKey && c.previous != "" && !isPunctuation(c.previous)
+	if followsKey {
+		c.path.length += len(c.previous) + 1
+		c.countEntry()
+	}
+	c.followNesting(token)
+	switch {
+	case isUnclosedString(token):
+		return c.errorf("close the string. A string with several lines needs triple quotes", "missing closing quote")
+	case c.limitsValues && len(token) > maxTokenLength && !isMultilineString(token):
+		return c.errorf("", "key or value is longer than %d bytes", maxTokenLength)
+	case followsKey && len(c.previous) > maxTokenLength:
+		return c.errorf("", "key is longer than %d bytes", maxTokenLength)
+	case len(c.brackets) > maxDepth || c.path.dots > maxDepth:
+		return c.errorf("no setting needs that many levels", "more than %d nested tables or lists", maxDepth)
+	case c.entries > maxEntries:
+		return c.errorf("", "more than %d keys, tables and lists", maxEntries)
+	case c.pathBytes > maxPathBytes:
+		return c.errorf("shorten the names of the tables", "the keys are longer than %d MiB in all, each counted with its tables", maxPathBytes>>20)
+	}
+	return nil
+}
+
+func (c *checker) followNesting(token string) {
 	switch token {
 	case "[", "{":
-		c.brackets = append(c.brackets, c.dots)
+		c.brackets = append(c.brackets, c.path)
+		if !c.isHeader {
+			c.countEntry()
+		}
 	case "]", "}":
 		c.brackets = c.brackets[:max(0, len(c.brackets)-1)]
 	case ",":
 		c.startKey()
 	case ".":
-		c.dots++
-	case `"`, `'`, `"""`, `'''`:
-		return c.errorf("close the string. A string with several lines needs triple quotes", "missing closing quote")
+		c.path.dots++
 	}
-	followsKey := c.isHeader || token == "." || token == "="
-	switch {
-	case c.limitsValues && len(token) > maxTokenLength:
-		return c.errorf("", "key or value is longer than %d bytes", maxTokenLength)
-	case followsKey && len(previous) > maxTokenLength:
-		return c.errorf("", "key is longer than %d bytes", maxTokenLength)
-	case len(c.brackets) > maxDepth || c.dots > maxDepth:
-		return c.errorf("no setting needs that many levels", "more than %d nested tables or lists", maxDepth)
-	}
-	return nil
 }
 
-// startKey forgets the dots of the previous key or list item inside the same bracket.
+func (c *checker) countEntry() {
+	c.entries++
+	c.pathBytes += c.path.length
+}
+
+func (c *checker) startLine(offset int) {
+	if c.isHeader {
+		c.table = c.path
+	}
+	c.line++
+	c.lineStart = offset
+	c.previous = ""
+	c.isHeader = false
+	c.startKey()
+}
+
+// startKey forgets the previous key or list item inside the same table or bracket.
 func (c *checker) startKey() {
-	c.dots = 0
+	c.path = c.table
 	if len(c.brackets) > 0 {
-		c.dots = c.brackets[len(c.brackets)-1]
+		c.path = c.brackets[len(c.brackets)-1]
 	}
 }
 

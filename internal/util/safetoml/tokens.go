@@ -4,67 +4,80 @@ package safetoml
 
 import (
 	"iter"
-	"regexp"
 	"strings"
 )
 
-// tokens yields the tokens of a line one at a time, so that the rest of a refused line is never searched.
-func tokens(line string) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		rest := line
-		for {
-			match := tokenPattern.FindStringIndex(rest)
-			if match == nil {
-				return
-			}
-			start, end := match[0], match[1]
-			if !yield(rest[start:end]) {
-				return
-			}
-			rest = rest[end:]
-		}
-	}
-}
-
-// The elements of TOML's syntax, as regular expressions. A basic string has double quotes and backslash
-// escapes. A literal string has single quotes and no escapes.
 const (
-	tomlComment       = `#.*`
-	tomlBasicString   = `"(?:[^"\\\n]|\\.)*"`
-	tomlLiteralString = `'[^'\n]*'`
-	tomlBareWord      = `[^"'#\[\]{}., \t=\r\n]+`
-	tomlPunctuation   = `[\[\]{}.,=]`
-
-	// A multi-line string may end with up to two quotes of its own, directly before the closing three.
-	tomlMultilineBasicString   = `"""(?s:[^\\]|\\.)*?"{3,5}`
-	tomlMultilineLiteralString = `'''(?s:.)*?'{3,5}`
-
-	tomlTripleQuote = `"""|'''`
-	tomlQuote       = `["']`
+	blanks      = " \t\r"
+	punctuation = "[]{}.,=\n"
 )
 
-// tokenPattern matches the next token of a line whose complete multi-line strings have been removed. A
-// quote that matches on its own therefore starts a string that is never closed.
-var tokenPattern = firstMatchOf(tomlComment, tomlTripleQuote, tomlBasicString, tomlLiteralString, tomlBareWord, tomlPunctuation, tomlQuote)
-
-// stringPattern matches a string of any kind. It also matches a comment, so that a quote in a comment starts
-// no string.
-var stringPattern = firstMatchOf(tomlComment, tomlMultilineBasicString, tomlMultilineLiteralString, tomlBasicString, tomlLiteralString)
-
-// firstMatchOf returns an expression that tries the alternatives in the given order.
-func firstMatchOf(alternatives ...string) *regexp.Regexp {
-	return regexp.MustCompile(strings.Join(alternatives, "|"))
+// Tokens yields the tokens of TOML text with their offsets, in linear time. A token is a punctuation mark, a
+// line feed, a comment, a string with its quotes, or a bare word. If a string is never closed, its opening
+// quotes are the last token.
+func Tokens(text string) iter.Seq2[int, string] {
+	return func(yield func(int, string) bool) {
+		for rest := strings.TrimLeft(text, blanks); rest != ""; {
+			token := rest[:tokenLength(rest)]
+			if !yield(len(text)-len(rest), token) || isUnclosedString(token) {
+				return
+			}
+			rest = strings.TrimLeft(rest[len(token):], blanks)
+		}
+	}
 }
 
-// blankMultilineStrings replaces each multi-line string with its line breaks. Such a string is never a key.
-func blankMultilineStrings(text string) string {
-	if !strings.Contains(text, `"""`) && !strings.Contains(text, "'''") {
-		return text
+func isUnclosedString(token string) bool {
+	return token == `"` || token == `'` || token == `"""` || token == `'''`
+}
+
+func isMultilineString(token string) bool {
+	return strings.HasPrefix(token, `"""`) || strings.HasPrefix(token, `'''`)
+}
+
+func isPunctuation(token string) bool { return strings.IndexByte(punctuation, token[0]) >= 0 }
+
+// tokenLength returns the length of the token with which text starts.
+func tokenLength(text string) int {
+	switch {
+	case isPunctuation(text):
+		return 1
+	case isMultilineString(text):
+		return stringLength(text, text[:3])
+	case text[0] == '"' || text[0] == '\'':
+		return stringLength(text, text[:1])
+	case text[0] == '#':
+		return lengthBefore(text, "\r\n")
 	}
-	return stringPattern.ReplaceAllStringFunc(text, func(match string) string {
-		if !strings.HasPrefix(match, `"""`) && !strings.HasPrefix(match, "'''") {
-			return match
+	return lengthBefore(text, blanks+punctuation+`"'#`)
+}
+
+func lengthBefore(text, terminators string) int {
+	if i := strings.IndexAny(text, terminators); i >= 0 {
+		return i
+	}
+	return len(text)
+}
+
+// stringLength returns the length of the string with which text starts, or that of its opening quotes if it is
+// never closed.
+func stringLength(text, quotes string) int {
+	isMultiline := len(quotes) > 1
+	isEscaped := false
+	for i := len(quotes); i < len(text); i++ {
+		switch {
+		case text[i] == '\n' && !isMultiline:
+			return len(quotes)
+		case isEscaped:
+			isEscaped = false
+		case text[i] == '\\':
+			isEscaped = quotes[0] == '"' // single quotes have no escapes
+		case !strings.HasPrefix(text[i:], quotes):
+		case isMultiline: // such a string may end with quotes of its own
+			return len(text) - len(strings.TrimLeft(text[i:], quotes[:1]))
+		default:
+			return i + 1
 		}
-		return " " + strings.Repeat("\n", strings.Count(match, "\n"))
-	})
+	}
+	return len(quotes)
 }

@@ -3,17 +3,20 @@
 // Package tomledit changes single values in a TOML file, and keeps its comments and layout. Start with
 // [Parse] and [Table].
 //
-// It has no lexer of its own: it finds the ends of statements, keys and values by decoding parts of the
-// text. Keys match in any case, as they do when the TOML library fills a struct. An inline table becomes
-// dotted keys when one of its values is edited.
+// It splits the text into statements, and lets the TOML library decode each of them. Keys match in any case,
+// as they do when that library fills a struct. An inline table becomes dotted keys when one of its values is
+// edited.
 package tomledit
 
 import (
-	"errors"
+	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
 	"github.com/BurntSushi/toml"
+
+	"funlab.casa/omen/internal/util/safetoml"
 )
 
 // A Document is a TOML file, split so that an edit keeps all other text as it is.
@@ -42,19 +45,17 @@ func Parse(text string) (*Document, error) {
 		d.newline = "\r\n"
 	}
 	elements := map[string]*block{}
-	pending := ""
-	for line := range strings.Lines(text) {
-		pending += line
-		if !strings.HasSuffix(line, "\n") {
-			pending += d.newline
+	for part := range splitStatements(text) {
+		if !strings.HasSuffix(part, "\n") {
+			part += d.newline
 		}
 		var values map[string]any
-		meta, err := toml.Decode(pending, &values)
+		meta, err := toml.Decode(part, &values)
 		if err != nil {
-			continue // the value goes on in the next line
+			return nil, fmt.Errorf("cannot split the file into statements: %w", err)
 		}
-		if trimmed := strings.TrimSpace(pending); strings.HasPrefix(trimmed, "[") {
-			b := &block{header: pending, path: meta.Keys()[0]}
+		if trimmed := strings.TrimSpace(part); strings.HasPrefix(trimmed, "[") {
+			b := &block{header: part, path: meta.Keys()[0]}
 			if strings.HasPrefix(trimmed, "[[") && len(b.path) == 1 {
 				elements[b.path[0]] = b
 			}
@@ -62,15 +63,34 @@ func Parse(text string) (*Document, error) {
 			d.blocks = append(d.blocks, b)
 		} else {
 			last := d.blocks[len(d.blocks)-1]
-			last.statements = append(last.statements, parseStatement(pending, values))
+			last.statements = append(last.statements, parseStatement(part, values))
 		}
-		pending = ""
-	}
-	if pending != "" {
-		return nil, errors.New("cannot split the file into statements")
 	}
 	d.expandInlineArrays()
 	return d, nil
+}
+
+// splitStatements splits text after each line break that is outside of all strings and brackets.
+func splitStatements(text string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		start, depth := 0, 0
+		for offset, token := range safetoml.Tokens(text) {
+			switch {
+			case token == "[" || token == "{":
+				depth++
+			case token == "]" || token == "}":
+				depth--
+			case token == "\n" && depth == 0:
+				if !yield(text[start : offset+1]) {
+					return
+				}
+				start = offset + 1
+			}
+		}
+		if start < len(text) {
+			yield(text[start:])
+		}
+	}
 }
 
 // expandInlineArrays gives each element of a top-level array of inline tables its own header.

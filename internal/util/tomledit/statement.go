@@ -3,12 +3,13 @@
 package tomledit
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/BurntSushi/toml"
+
+	"funlab.casa/omen/internal/util/safetoml"
 )
 
 // A statement is an assignment, a comment or a blank line.
@@ -21,14 +22,11 @@ type statement struct {
 
 func parseStatement(text string, decoded map[string]any) *statement {
 	s := &statement{text: text}
-	for i, c := range text {
-		if c != '=' || len(decoded) == 0 {
+	for i, token := range safetoml.Tokens(text) {
+		if token != "=" {
 			continue
 		}
-		meta, err := toml.Decode(text[:i]+"= 0", new(map[string]any))
-		if err != nil {
-			continue // the equals sign is part of a quoted key
-		}
+		meta, _ := toml.Decode(text[:i]+"= 0", new(map[string]any)) // the whole statement is valid
 		s.prefix = text[:i+1]
 		s.key = meta.Keys()[0]
 		s.value = decoded
@@ -52,26 +50,14 @@ func (s *statement) inlineArray() (tables []map[string]any, isArray bool) {
 	return tables, isList && len(s.key) == 1 && len(tables) == len(items)
 }
 
-// commentsOf returns the comments in a statement or header. A number sign begins a comment if the text
-// means the same without the rest of that line.
+// commentsOf returns the comments in a statement or header.
 func commentsOf(text string) (comments []string) {
-	for i := 0; i < len(text); i++ {
-		if text[i] != '#' {
-			continue
-		}
-		end := i + strings.IndexAny(text[i:], "\r\n")
-		if meaningOf(text[:i]+text[end:]) == meaningOf(text) {
-			comments = append(comments, text[i:end])
-			i = end
+	for _, token := range safetoml.Tokens(text) {
+		if token[0] == '#' {
+			comments = append(comments, token)
 		}
 	}
 	return comments
-}
-
-func meaningOf(text string) string {
-	var values map[string]any
-	_, err := toml.Decode(text, &values)
-	return fmt.Sprint(values, err)
 }
 
 func (d *Document) commentLines(comments []string) (lines []*statement) {

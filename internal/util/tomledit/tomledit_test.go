@@ -3,6 +3,7 @@
 package tomledit
 
 import (
+	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
@@ -43,6 +44,16 @@ func TestInlineArrayGetsHeaders(t *testing.T) {
 	const want = "# mine\n\n[[Secret]]\nname = \"b\"\n\n[[Secret]]\n\n[Secret.service]\nunit = \"c\"\n"
 	if got := d.String(); got != want {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestLongListIsEditedWithLinearAllocations(t *testing.T) {
+	allocations := func(lines int) float64 {
+		text := "a = [\n" + strings.Repeat("1, # b\n", lines) + "]\n"
+		return testing.AllocsPerRun(1, func() { must.Get(Parse(text))(t).Root().Delete([]string{"a"}) })
+	}
+	if short, long := allocations(50), allocations(500); long > 20*short {
+		t.Errorf("%v allocations for 50 lines, but %v for 500", short, long)
 	}
 }
 
