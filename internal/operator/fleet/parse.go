@@ -28,6 +28,7 @@ func Parse(file string, text []byte) (*Fleet, error) {
 		p.checkWildcards()
 		p.checkAttestation()
 	}
+	p.reportGivingUp()
 	if err := p.Err(file); err != nil {
 		return nil, err
 	}
@@ -69,10 +70,11 @@ type parser struct {
 	fleet  *Fleet
 	groups map[string]value
 
-	profiles      map[settings.Key]value // keys of all custom profiles
+	profiles      map[string]map[settings.Key]value // keys of each custom profile
 	defaultsLayer *layer
 	groupLayers   map[string]*layer
 	validSettings map[string]bool // settings that have passed the checks; most hosts have the same
+	inheritedSize int             // see maxInheritedSize
 }
 
 func (p *parser) parseDocument(table map[string]value) {
@@ -81,6 +83,7 @@ func (p *parser) parseDocument(table map[string]value) {
 	p.fleet.Servers = p.parseServers(table)
 	p.fleet.Namespace = p.parseNamespace(table)
 	p.fleet.Shared = p.parseNames(table, "shared", hostPlaceholder)
+	slices.Sort(p.fleet.Shared)
 	defaults := p.subtable(table, "defaults")
 	p.validSettings = map[string]bool{}
 	p.parseProfiles(p.subtable(table, "profile"))
@@ -88,10 +91,20 @@ func (p *parser) parseDocument(table map[string]value) {
 	p.groupLayers = map[string]*layer{}
 	p.groups = p.subtable(table, "group")
 	for name := range p.groups {
+		if p.hasGivenUp() {
+			return
+		}
 		p.groupLayers[name] = p.parseCommonTable(p.subtable(p.groups, name))
 	}
 	hosts := p.subtable(table, "host")
+	if len(hosts) > maxHosts {
+		p.Add(0, "split the fleet into several files", "the file has more than %d hosts", maxHosts)
+		return
+	}
 	for _, name := range slices.Sorted(maps.Keys(hosts)) {
+		if p.hasGivenUp() {
+			break
+		}
 		p.fleet.Hosts = append(p.fleet.Hosts, p.parseHost(name, hosts[name], defaults))
 	}
 	slices.SortStableFunc(p.fleet.Hosts, func(a, b *Host) int { return strings.Compare(a.Name, b.Name) })
@@ -101,6 +114,7 @@ func (p *parser) parseDocument(table map[string]value) {
 func (p *parser) parseCommonTable(table map[string]value) *layer {
 	p.applySettings(new(Host), table, keyNames(commonKeys)...)
 	l := p.parseLayer(table, false)
+	l.size = sizeOfTable(table)
 	p.checkKeysExist(l.settings)
 	return l
 }
@@ -109,6 +123,9 @@ func (p *parser) parseCommonTable(table map[string]value) *layer {
 // closest valid key.
 func (p *parser) rejectUnknownKeys(table map[string]value, keys []keySpec) {
 	for name, v := range table {
+		if p.hasGivenUp() {
+			return
+		}
 		if !slices.ContainsFunc(keys, func(k keySpec) bool { return k.name == name }) {
 			p.Add(v.line(), suggestKey(name, keyNames(keys)), "unknown key %q", name)
 		}

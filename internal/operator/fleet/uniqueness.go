@@ -19,6 +19,9 @@ func (p *parser) checkUniqueness() {
 	claimOwners := map[Claim]string{}
 	previousNames := map[string]bool{}
 	for _, h := range p.fleet.Hosts {
+		if p.hasGivenUp() {
+			return
+		}
 		if p.fleet.Find(h.Name) != h {
 			p.Add(h.LineOf(""), "a host's name is the first label of its DNS name. Give one of them another name, and set its address", "two hosts have the name %s", h.Name)
 		}
@@ -57,7 +60,8 @@ func (p *parser) checkLoginKeysDiffer() {
 
 // IsShared reports whether several hosts may have name in their certificates.
 func (f *Fleet) IsShared(name string) bool {
-	return IsLoopback(name) || slices.Contains(f.Shared, name)
+	_, isListed := slices.BinarySearch(f.Shared, name)
+	return isListed || IsLoopback(name)
 }
 
 // Claim is a DNS name or IP address combined with one key usage (server or client). A claim belongs

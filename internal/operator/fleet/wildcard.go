@@ -105,6 +105,9 @@ func (f *Fleet) Coverage() *Coverage {
 func (p *parser) checkWildcards() {
 	coverage := p.fleet.Coverage()
 	for _, h := range p.fleet.Hosts {
+		if p.hasGivenUp() {
+			return
+		}
 		for _, program := range h.Programs {
 			for _, name := range lists.Filter(program.Names, wildcard.Is) {
 				if program.Certificates[0].Keylime {

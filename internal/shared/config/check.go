@@ -281,7 +281,7 @@ func (c *Config) checkCertificates() *validationError {
 		return newErrorFunc("certificate", 0)("", "add a [[certificate]] table for each certificate of this host", "no certificate is configured")
 	}
 	if len(c.Certificates) > attest.MaxKeys {
-		return newErrorFunc("certificate", attest.MaxKeys)("", "a host can have at most 16", "too many certificates: %d", len(c.Certificates))
+		return c.tooManyCertificates()
 	}
 	for _, check := range []func(int) *validationError{c.checkUniqueness, c.checkCompatibility} {
 		for i := range c.Certificates {
@@ -364,4 +364,8 @@ func canonicalAddress(address string) string {
 		return ""
 	}
 	return canonical
+}
+
+func (c *Config) tooManyCertificates() *validationError {
+	return newErrorFunc("certificate", attest.MaxKeys)("", "a host can have at most 16", "too many certificates: %d", len(c.Certificates))
 }

@@ -25,3 +25,10 @@ func TestDecodeReportsOnlyTheFirstUnknownKeys(t *testing.T) {
 		t.Errorf("%v, %v", err, errs)
 	}
 }
+
+func TestFarTooManyCertificatesGiveOneError(t *testing.T) {
+	_, errs := parsePartial("agent.toml", []byte(strings.Repeat("[[certificate]]\n", 100)))
+	if len(errs) != 1 || errs[0].Error() != "agent.toml:17: too many certificates: 100" {
+		t.Errorf("%.300v", errs)
+	}
+}

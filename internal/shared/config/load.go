@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/util/bom"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/safetoml"
@@ -19,6 +20,10 @@ const maxFileSize = 256 << 10
 
 // maxUnknownKeys is the number of unknown keys that are reported. Finding the line of each reads the whole file.
 const maxUnknownKeys = 20
+
+// maxCertificateTables is the number of [[certificate]] tables above which none is checked. Finding the line of
+// each error reads the whole file.
+const maxCertificateTables = 2 * attest.MaxKeys
 
 // Load reads and validates the configuration at path. Any error is an *Error.
 func Load(path string) (*Config, error) { return LoadAs(path, path) }
@@ -121,6 +126,9 @@ func decodeInto(c *Config) (_ *Config, unknownKeyErrs []error, err error) {
 	meta, err := safetoml.Decode(string(text), c)
 	if err != nil {
 		return nil, nil, syntaxError(path, err)
+	}
+	if len(c.Certificates) > maxCertificateTables {
+		return nil, nil, c.withLocation(c.tooManyCertificates())
 	}
 	unknownKeys := meta.Undecoded()
 	for _, key := range unknownKeys[:min(len(unknownKeys), maxUnknownKeys)] {
