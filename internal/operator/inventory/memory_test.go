@@ -62,3 +62,14 @@ func TestListNamesOnlyTheFirstIgnoredKeys(t *testing.T) {
 		t.Errorf("%d hosts, %s", len(inv.Hosts), note)
 	}
 }
+
+func TestSheetKeepsNoEmptyRows(t *testing.T) {
+	empty := strings.Repeat(",,\r\n\"\",-, \r\n\r\n", 100)
+	s, problem := readSheet([]byte("host,address,notes\r\n" + empty + "web1,,\r\n\"web2\r\n" + strings.Repeat(",,\r\n", 100)))
+	if problem != nil {
+		t.Fatal(problem)
+	}
+	if len(s.rows) != 2 || s.rows[0].line != 302 || !s.rows[1].malformed {
+		t.Errorf("got %d rows, starting with %+v", len(s.rows), s.rows[0])
+	}
+}
