@@ -299,6 +299,7 @@ var defaultSections = []section{
 			{"next_host_commands_no_ssh", atMost(2, "commands for one that ssh does not reach: the line by which hosts join, and the approval")},
 			{"next_host_fleet_lines", atMost(2, "lines of fleet.toml for a further host")},
 			{"host_files_by_hand", atMost(0, "files that you write on a host, besides nginx's own configuration")},
+			{"safe_site_commands", atMost(6, "commands from the end of the quick start through the checklist's first five items")},
 			{"first_hour_seconds", atMost(60, "seconds until both hosts serve")},
 		},
 	},

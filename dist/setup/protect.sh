@@ -113,8 +113,8 @@ set_alert() {
 	systemd-run --quiet --collect --unit=omen-alert-test --service-type=oneshot \
 		--property=TimeoutStartSec=30 --property=KillMode=process --property=ProtectSystem=full --property=ProtectHome=read-only \
 		--setenv=OMEN_LEVEL=warning --setenv=OMEN_KIND=test --setenv=OMEN_HOST="$(uname -n)" --setenv=OMEN_CERTIFICATE= \
-		--setenv=OMEN_REASON='omen-setup protect has sent this test' "$alert" 2>"$work/log" ||
-		die "the alert program $alert has failed, and was not saved: $(cat "$work/log")" \
+		--setenv=OMEN_REASON='omen-setup protect has sent this test' "$alert" ||
+		die "the alert program $alert has failed, and was not saved" \
 			"it has 30 seconds, and cannot write to /etc, /usr, /home or /root. For its output, run: journalctl -u omen-alert-test.service"
 	if $has_backup; then set_variable "$backup_settings" OMEN_ALERT "$alert"; fi
 	if $has_fleet_check; then set_variable "$status_settings" OMEN_ALERT "$alert"; fi

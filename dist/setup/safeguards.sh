@@ -119,8 +119,20 @@ END
 
 has_own_audit_device() { grep -sq '^audit "file" "omen"' "$openbao_config"; }
 
+openbao_user() { systemctl show --value --property=User openbao.service | grep . || echo root; }
+
 # create_audit_directory must run before OpenBao is unsealed with a snapshot that names an audit device.
-create_audit_directory() { [ -d "$audit_directory" ] || install -d -m 0700 -o openbao -g openbao "$audit_directory"; }
+create_audit_directory() { [ -d "$audit_directory" ] || install -d -m 0700 -o "$(openbao_user)" -g "$(id -g "$(openbao_user)")" "$audit_directory"; }
+
+# enable_size_limit runs the timer's job as OpenBao's user, which owns the directory.
+enable_size_limit() {
+	user_drop_in=/etc/systemd/system/omen-audit-log.service.d/openbao-user.conf
+	if [ "$(openbao_user)" != openbao ] && [ ! -e "$user_drop_in" ]; then
+		printf '[Service]\nUser=%s\n' "$(openbao_user)" | put 0644 "$user_drop_in"
+		systemctl daemon-reload
+	fi
+	enable_timer omen-audit-log.timer
+}
 
 is_cluster() {
 	if has_raft; then
@@ -146,7 +158,7 @@ add_audit_device() {
 		rewrite "$openbao_config" <"$work/openbao.hcl"
 		reload_openbao || true # the error below matters more
 		die "OpenBao has not started its audit log, so $openbao_config is as before" \
-			"openbao.service must read that file, and be able to write to $audit_directory. For OpenBao's log, run: journalctl -u openbao.service"
+			"openbao.service must read that file, and be able to write to $audit_directory. If it cannot, add an audit device yourself. For OpenBao's log, run: journalctl -u openbao.service"
 	fi
 	trap 'exit 1' HUP INT TERM
 }
@@ -157,8 +169,8 @@ enable_audit_log() {
 		echo "OpenBao keeps the audit log that it has. Omen does not limit the size of that log."
 		return
 	fi
-	if [ ! -f "$openbao_config" ] || [ "$(systemctl show --value --property=User openbao.service)" != openbao ]; then
-		echo "OpenBao has no audit log, because it lacks the user or the configuration file of its package."
+	if [ ! -f "$openbao_config" ]; then
+		echo "OpenBao has no audit log, because its configuration is not in $openbao_config. Add an audit device yourself."
 		return
 	fi
 	create_audit_directory
@@ -171,7 +183,7 @@ enable_audit_log() {
 	else
 		add_audit_device
 	fi
-	enable_timer omen-audit-log.timer
+	enable_size_limit
 }
 
 enable_safeguards() {

@@ -81,6 +81,7 @@ func (s readerSteps) countLastHostLines() float64 {
 var metricLimits = map[string]float64{
 	"first_host_commands": 5, "next_host_commands": 0, "next_host_commands_no_ssh": 2,
 	"next_host_fleet_lines": 2, "host_files_by_hand": 0, "first_hour_seconds": 60,
+	"safe_site_commands": 6,
 }
 
 // metricsFileEnv is the environment variable in which the benchmark passes the path for the

@@ -60,6 +60,7 @@ func TestFirstHour(t *testing.T) {
 		"next_host_commands_no_ssh": approvalSteps.countCommands("") - 1, // "omen join-command" is needed only once for all hosts
 		"next_host_fleet_lines":     sshSteps.countLastHostLines(),
 		"host_files_by_hand":        sshSteps.countManualFiles() + approvalSteps.countManualFiles(),
+		"safe_site_commands":        readSteps(t, f.tools.Module, safeSitePage()).countCommands(""),
 		"first_hour_seconds":        elapsed.Seconds(),
 	})
 	if os.Getenv(metricsFileEnv) != "" {

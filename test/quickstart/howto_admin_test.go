@@ -92,8 +92,6 @@ func (f *operatedFleet) checkAuditLogPage(t *testing.T) {
 	const log = "/var/log/openbao/audit.log"
 	serial := f.web3.runAndMatch("0", "omen-agent status", `serial +([0-9a-f:]+)`)
 	f.bao.mustRun("grep -qF " + serial + " " + log)
-	f.bao.mustRun("mv " + log + " " + log + ".1 && systemctl kill --kill-who=main --signal=HUP openbao.service")
-	f.bao.waitForMessage("omen hosts >/dev/null; cat "+log, "auth/tpm/host")
 }
 
 func (f *operatedFleet) checkRenewIntermediatePage(t *testing.T) {

@@ -13,7 +13,7 @@ func TestLostKeyOrTokenPage(t *testing.T) {
 	bao.mustRun("sed -i '/^ExecStart/i Type=notify' /etc/systemd/system/openbao.service && systemctl daemon-reload") // as in OpenBao's package
 	bao.mustRun("bao secrets enable -path=kv kv-v2")
 	bao.waitForSuccess("bao kv put kv/hosts/web3/shop password=rescued && bao kv put kv/hosts/web3 other=value")
-	f.runHowTo(t, "docs/production.md#give-a-colleague-access-or-remove-it", nil, "1. Store the policies")
+	f.bao.mustRun("omen-setup protect")
 	bao.mustRun("bao token create -orphan -policy=bao-admin -field=token | bao login -no-print -")
 
 	logInAsRoot := func(r *pageRun) {

@@ -135,9 +135,6 @@ func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
 		h.mustRun("chmod 0755 /usr/bin/mail && mkdir -p /var/lib/prometheus/node-exporter")
 	}
 
-	// The page names OpenBao's CA at the path that the setup guide uses.
-	f.bao.mustRun(`install -D -m 0644 "$BAO_CACERT" /opt/openbao/tls/tls.crt`)
-
 	f.runHowTo(t, "docs/monitoring.md#set-up-monitoring-and-alerts", nil)
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
@@ -173,15 +170,18 @@ func (f *operatedFleet) checkRevokePage(t *testing.T) {
 	f.bao.runAndMatch("0", "bao read -field=certificate pki_int/cert/crl | openssl crl -noout -text", serial)
 }
 
-func (f *operatedFleet) checkOutagesPage(t *testing.T) {
-	// The container has a software TPM in place of /dev/tpmrm0. A wrapper passes its socket to
-	// "omen auto-unseal", and a drop-in lets the unit's sandbox reach that socket.
-	f.bao.WriteFile("/usr/local/bin/omen", "#!/bin/sh\n[ \"$*\" != auto-unseal ] || set -- auto-unseal --tpm "+
-		nspawn.TPMDevice(f.bao.tpm)+"\nexec /usr/bin/omen \"$@\"\n")
-	f.bao.WriteFile("/usr/local/lib/systemd/system/omen-auto-unseal.service.d/test.conf",
+// useSoftwareTPMForAutoUnseal stands in for /dev/tpmrm0. A wrapper passes the software TPM's socket to
+// "omen auto-unseal", and a drop-in lets the unit's sandbox reach that socket.
+func (h *debianHost) useSoftwareTPMForAutoUnseal() {
+	h.WriteFile("/usr/local/bin/omen", "#!/bin/sh\n[ \"$*\" != auto-unseal ] || set -- auto-unseal --tpm "+
+		nspawn.TPMDevice(h.tpm)+"\nexec /usr/bin/omen \"$@\"\n")
+	h.WriteFile("/usr/local/lib/systemd/system/omen-auto-unseal.service.d/test.conf",
 		"[Service]\nRestrictAddressFamilies=AF_UNIX\nReadWritePaths="+nspawn.TPMDir+"\n")
-	f.bao.mustRun("chmod 0755 /usr/local/bin/omen")
+	h.mustRun("chmod 0755 /usr/local/bin/omen")
+}
 
+func (f *operatedFleet) checkOutagesPage(t *testing.T) {
+	f.bao.useSoftwareTPMForAutoUnseal()
 	f.runHowTo(t, "docs/outages.md#plan-for-openbao-outages-and-power-cuts", map[string]func(*pageRun){"openBaoRestarts": func(*pageRun) {
 		f.bao.mustRun("systemctl restart openbao.service")
 		f.bao.waitForMessage("bao token lookup", "is sealed")

@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build long
+
+package quickstart
+
+import (
+	"strings"
+	"testing"
+)
+
+const (
+	recordingAlert = "#!/bin/sh\necho \"$OMEN_LEVEL $OMEN_KIND $OMEN_REASON\" >>/var/tmp/alerts\n"
+	runFleetCheck  = "systemctl reset-failed && systemctl start omen-status.service"
+	timersAreOn    = "for timer in omen-backup omen-status omen-audit-log; do systemctl is-active $timer.timer; done | xargs"
+)
+
+func safeSitePage() page {
+	return page{path: "docs/production.md#make-the-site-safe-to-leave", sections: []string{"Make the site safe to leave"}, values: map[string]string{}}
+}
+
+func (h *debianHost) writeProgram(path, text string) {
+	h.t.Helper()
+	h.WriteFile(path, text)
+	h.mustRun("chmod 0755 " + path)
+}
+
+func TestNewSiteCanBeLeftAlone(t *testing.T) {
+	g := newOpenBaoGuide(t)
+	bao := g.bao
+	g.runThrough(". /etc/profile.d")
+	bao.WriteFile("/root/.profile", guideEnvironment+"\n")
+	bao.expect(0, timersAreOn, "^active active active$")
+	bao.expect(0, "bao audit list && bao auth list && bao policy list", "^omen/", "^userpass/", "^bao-admin$")
+
+	// The jobs work, and stay quiet, before "omen init" and before the first apply.
+	bao.writeProgram("/usr/local/bin/omen-alert", recordingAlert)
+	bao.expect(0, "env -u BAO_ADDR -u BAO_CACERT -u BAO_TOKEN_PATH omen-setup protect --alert omen-alert && rm /var/tmp/alerts")
+	const staysQuiet = runFleetCheck + " && systemctl start omen-backup.service && test ! -e /var/tmp/alerts"
+	bao.expect(0, staysQuiet)
+	g.runThrough("omen init --virtual-roots")
+	bao.expect(0, staysQuiet)
+	g.web.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
+	g.runThrough("omen apply")
+	g.close()
+	bao.waitForMessage("omen status", "1 of 1 host is healthy")
+	bao.expect(0, staysQuiet)
+	bao.expect(0, "omen status", "^note: No backup of this machine is copied", "^note: Auto-unseal is off")
+
+	// web3 doubles as the machine that stores the backups.
+	g.web.mustRun("mkdir omen-backups")
+	bao.mustRun("echo " + hostAddress("web3") + " backup.example.test >>/etc/hosts && ssh-keyscan backup.example.test >>.ssh/known_hosts")
+	bao.mustRun("cp tpm-roots.pem vendor.pem")
+	bao.writeProgram("/usr/local/bin/omen-copy", "")
+	bao.useSoftwareTPMForAutoUnseal()
+	p := safeSitePage()
+	p.values["UNSEAL_KEY"] = g.secrets[0]
+	runPage(t, g.tools.Module, p, bao)
+	g.web.expect(0, "ls omen-backups", `\.snap$`)
+	bao.expect(0, "cat /var/tmp/alerts", `\Awarning test .*\n\z`)
+	bao.expect(0, "omen status >status && ! grep -iE 'alert|backup|auto-unseal' status")
+	if files := g.filesWithSecrets(); files != "" {
+		t.Errorf("files with secrets:\n%s", files)
+	}
+
+	checkAuditLogLimit(bao)
+
+	bao.mustRun("omen remove --yes web3")
+	bao.expect(0, "! { "+runFleetCheck+"; } && cat /var/tmp/alerts", "^warning fleet .*OpenBao has no hosts")
+	bao.mustRun("bao auth disable tpm")
+	bao.expect(0, "! { "+runFleetCheck+"; } && cat /var/tmp/alerts", "^warning fleet .*is not mounted")
+}
+
+// checkAuditLogLimit makes OpenBao log several times its limit, and leaves the rest to the timer.
+func checkAuditLogLimit(bao *debianHost) {
+	bao.t.Helper()
+	bao.WriteFile("/etc/systemd/system/omen-audit-log.service.d/limit.conf", "[Service]\nEnvironment=OMEN_AUDIT_LOG_MB=1\n")
+	bao.mustRun("systemctl daemon-reload")
+	const fill = `(head -c 600000 /dev/urandom | base64 -w 200 | sed 's/.*/"&": 1,/;1s/^/{/' && echo '"last": 1}') | bao write cubbyhole/fill -`
+	for range 3 {
+		bao.mustRun(fill + " && [ $(du -sb /var/log/openbao | cut -f1) -gt 1048576 ]")
+		bao.waitForMessage("[ $(du -sb /var/log/openbao | cut -f1) -le 1048576 ] && test -e /var/log/openbao/audit.log && echo below the limit", "below the limit")
+	}
+	bao.expect(0, "bao policy read bao-admin >/dev/null && grep -c sys/policies/acl/bao-admin /var/log/openbao/audit*", `:[1-9]|^[1-9]`)
+}
+
+// jobsByHand sets up the fleet check, the backup and the audit log without omen-setup.
+const jobsByHand = `set -e
+install -d -m 0700 /etc/omen
+bao token create -orphan -period=720h -no-default-policy -policy=omen-status -field=token >/etc/omen/status.token
+bao policy write omen-backup /usr/share/omen/backup/omen-backup.hcl
+bao token create -orphan -period=720h -policy=omen-backup -field=token >/etc/omen/backup.token
+printf '%s\n' BAO_ADDR=$BAO_ADDR BAO_CACERT=$BAO_CACERT | tee /etc/omen/backup.env >/etc/omen/status.env
+printf '# ours\nOMEN_FLEET=/root/fleet.toml\nOMEN_ALERT=/bin/true' >>/etc/omen/status.env
+systemctl enable --now omen-status.timer omen-backup.timer
+echo 'path "sys/health" { capabilities = ["read"] }' | bao policy write bao-admin -
+bao auth enable userpass
+install -d -m 0700 -o openbao -g openbao /var/log/openbao
+cp /etc/openbao/openbao.hcl without-audit.hcl
+printf 'audit "file" "main" {\n  options {\n    file_path = "/var/log/openbao/audit.log"\n  }\n}\n' >>/etc/openbao/openbao.hcl
+systemctl reload openbao.service
+mkdir /etc/systemd/system/omen-backup.timer.d
+printf '[Timer]\nOnCalendar=14:30\n' >/etc/systemd/system/omen-backup.timer.d/noon.conf`
+
+func TestProtectKeepsWhatSiteHas(t *testing.T) {
+	g := newOpenBaoGuide(t)
+	bao := g.bao
+	g.setUpByHand()
+	g.web.WriteFile("/etc/nginx/conf.d/site.conf", nginxSiteConfig)
+	g.runThrough("omen apply")
+	g.close()
+	bao.WriteFile("/root/.profile", guideEnvironment+"\n")
+	bao.mustRun(jobsByHand)
+	bao.waitForMessage("bao audit list", "main/")
+	bao.writeProgram("/usr/local/bin/omen-alert", recordingAlert)
+	bao.writeProgram("/usr/local/bin/omen-copy", "#!/bin/sh\ncp \"$1\" /var/tmp/\n")
+	bao.writeProgram("/usr/local/bin/writes-to-home", "#!/bin/sh\ntouch /root/written\n")
+	const (
+		protect  = "omen-setup protect --alert /usr/local/bin/omen-alert --copy /usr/local/bin/omen-copy"
+		ownState = "cat /etc/omen/*.token /etc/openbao/openbao.hcl /etc/systemd/system/omen-*.d/* | sha256sum; bao policy read bao-admin; " +
+			"grep -hvE '^OMEN_(ALERT|BACKUP_COPY)=' /etc/omen/*.env"
+	)
+	before := bao.mustRun(ownState)
+	wantKept := func() {
+		t.Helper()
+		if after := bao.mustRun(ownState); after != before {
+			t.Errorf("the site's state has changed from\n%s\nto\n%s", before, after)
+		}
+	}
+
+	bao.expect(1, "BAO_TOKEN=$(bao token create -policy=omen-operator -field=token) "+protect, "administrator's token")
+	bao.expect(1, "omen-setup protect --alert writes-to-home", "was not saved")
+	bao.expect(1, "omen-setup protect --copy writes-to-home", "was not saved")
+	bao.expect(1, "grep writes-to-home /etc/omen/*.env")
+	for range 2 {
+		bao.expect(0, protect, "keeps the audit log that it has")
+		wantKept()
+	}
+	bao.expect(0, timersAreOn, "^active active inactive$")
+	bao.expect(0, "grep -h OMEN_ALERT /etc/omen/*.env | xargs", "^"+strings.TrimSpace(strings.Repeat("OMEN_ALERT=/usr/local/bin/omen-alert ", 2))+"$")
+	bao.expect(0, "ls /var/tmp/*.snap && test -e /etc/omen/backup.json")
+
+	bao.mustRun("for job in status backup; do bao write auth/token/revoke token=@/etc/omen/$job.token; done")
+	bao.expect(0, protect+" && "+runFleetCheck)
+
+	// A device that OpenBao cannot open must not stay in the configuration.
+	bao.mustRun("cat without-audit.hcl >/etc/openbao/openbao.hcl && systemctl reload openbao.service")
+	bao.waitForMessage("bao audit list", "No audit devices")
+	bao.mustRun("chown root: /var/log/openbao")
+	bao.expect(1, protect, "is as before")
+	bao.mustRun("cmp without-audit.hcl /etc/openbao/openbao.hcl && chown openbao: /var/log/openbao")
+	bao.expect(0, protect+" && bao audit list && test -s /var/log/openbao/earlier-audit.log", "^omen/")
+	bao.expect(0, timersAreOn, "^active active active$")
+
+	// Keylime's own machine gets only the backup, and needs no bao.
+	web := g.web
+	web.mustRun("dpkg -i packages/omen_*_amd64.deb")
+	web.WriteFile("/etc/systemd/system/keylime_verifier.service", "[Service]\nExecStart=/bin/true\n")
+	web.WriteFile("/root/openbao-ca.pem", bao.mustRun(`cat "$BAO_CACERT"`))
+	web.writePrivateFile("/root/.vault-token", g.secrets[1])
+	web.writeProgram("/usr/local/bin/omen-alert", recordingAlert)
+	web.expect(0, guideAddress+"BAO_CACERT=openbao-ca.pem omen-setup protect --alert omen-alert && cat /etc/omen/*.env", `^OMEN_ALERT=`)
+	web.expect(0, timersAreOn+" && ! ls /etc/omen/*.token", "^active inactive inactive$")
+}
