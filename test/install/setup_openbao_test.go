@@ -36,6 +36,7 @@ func TestSetupOfOpenBaoWritesItsFiles(t *testing.T) {
 		{"the site's certificate stays", "certify_for boa; setup boa; setup bao | grep -c 'not valid for bao'; names", "\n1\n//boa DNS:boa"},
 		{"an edited configuration stays", "setup boa; echo ui=true >>/etc/openbao/openbao.hcl; setup bao | grep -c edited; names", "\n1\n//boa DNS:boa"},
 		{"an edited profile stays", "setup boa; echo umask 077 >>/etc/profile.d/openbao.sh; setup bao | grep -c exists; names", "\n1\n//boa DNS:boa"},
+		{"a profile without the token's path", "setup boa; sed -i '3,$d' /etc/profile.d/openbao.sh; setup bao; names", "\n//bao DNS:bao"},
 		{"a finished setup keeps its name", "setup boa; finish; setup bao | grep -c 'with the name boa'; names", "\n1\n//boa DNS:boa"},
 		{"the port is taken", "echo LISTEN >listeners; setup bao | grep -c 'on port 8200'; cat /etc/openbao/openbao.hcl", "1\npackaged"},
 		{"users can read only the certificate", "setup bao; stat -c %a $tls $tls/tls.crt $tls/tls.key", "\n711\n644\n600"},

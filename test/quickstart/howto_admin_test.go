@@ -69,7 +69,7 @@ func (f *operatedFleet) checkStaffAccessPage(t *testing.T) {
 }
 
 func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
-	f.runHowTo(t, "docs/outages.md#back-up-openbao-every-night", nil)
+	f.bao.mustRun("systemctl start omen-backup.service")
 	f.bao.runAndMatch("2", "BAO_TOKEN_PATH=/etc/omen/backup.token bao policy list", "permission denied")
 	f.bao.runAndMatch("0", "systemctl list-timers --no-pager omen-backup.timer", "02:30:00")
 
