@@ -206,7 +206,7 @@ func TestSetupOfOpenBaoContinuesAfterFailure(t *testing.T) {
 	}
 
 	g.bao.mustRun("useradd -m ops")
-	g.bao.expect(0, `runuser -l ops -c 'bao status && echo "path=$BAO_TOKEN_PATH"'`, "(?m)^path=$")
+	g.bao.expect(0, `runuser -l ops -c '/usr/bin/bao status && echo "path=$BAO_TOKEN_PATH"'`, "(?m)^path=$")
 	g.bao.expect(1, "runuser -l ops -c 'cat /opt/openbao/tls/tls.key'", "Permission denied")
 	g.bao.expect(1, "omen-setup openbao openbao", "already set up, with the name bao.example.test")
 

@@ -76,11 +76,13 @@ func checkAuditLogLimit(bao *debianHost) {
 	bao.t.Helper()
 	bao.WriteFile("/etc/systemd/system/omen-audit-log.service.d/limit.conf", "[Service]\nEnvironment=OMEN_AUDIT_LOG_MB=1\n")
 	bao.mustRun("systemctl daemon-reload")
-	const fill = `(head -c 600000 /dev/urandom | base64 -w 200 | sed 's/.*/"&": 1,/;1s/^/{/' && echo '"last": 1}') | bao write cubbyhole/fill -`
+	// OpenBao logs the keys of a request in full.
+	const fill = `(head -c 900000 /dev/urandom | base64 -w 4000 | sed 's/.*/"&": 1,/;1s/^/{/' && echo '"last": 1}') | bao write cubbyhole/fill -`
 	for range 3 {
-		bao.mustRun(fill + " && [ $(du -sb /var/log/openbao | cut -f1) -gt 1048576 ]")
+		bao.mustRun(fill)
 		bao.waitForMessage("[ $(du -sb /var/log/openbao | cut -f1) -le 1048576 ] && test -e /var/log/openbao/audit.log && echo below the limit", "below the limit")
 	}
+	bao.waitForMessage("journalctl -u omen-audit-log.service", "to keep the audit log below 1 MB")
 	bao.expect(0, "bao policy read bao-admin >/dev/null && grep -c sys/policies/acl/bao-admin /var/log/openbao/audit*", `:[1-9]|^[1-9]`)
 }
 

@@ -31,10 +31,10 @@ func (c *checker) noteGaps() {
 		c.addGlobalFinding(NotChecked, StepJob, nil, "%s", message).withHint(hint).isNote = true
 	}
 	if c.Gaps.Value.Alert {
-		note("This machine sends no alerts.", `Give "omen-setup protect" your program with --alert.`)
+		note("This machine sends no alerts.", `"omen-setup protect --alert PROGRAM" turns them on.`)
 	}
 	if c.Gaps.Value.Copy {
-		note("No backup of this machine is copied to another machine.", `Give "omen-setup protect" your program with --copy.`)
+		note("No backup of this machine is copied to another machine.", `"omen-setup protect --copy PROGRAM" turns that on.`)
 	}
 	if c.Gaps.Value.AutoUnseal {
 		note("Auto-unseal is off, so no host can renew after OpenBao restarts, until you unseal it.",
