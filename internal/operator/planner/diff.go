@@ -7,6 +7,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -31,6 +32,12 @@ type Diff struct {
 	// Blocked lists the hosts that are quarantined or disabled.
 	Blocked []string `json:"-"`
 
+	// NeedCommand lists the hosts that Keylime will not attest as intended until the operator has run a command.
+	NeedCommand []string `json:"-"`
+
+	// KeylimePoll is the poll from which the hosts' attestation states come. It may be nil.
+	KeylimePoll *keylimestate.Poll `json:"-"`
+
 	// ClearedViolations lists the hosts whose policy violation the plan clears.
 	ClearedViolations []string `json:"-"`
 
@@ -46,6 +53,7 @@ type Diff struct {
 	Migrations []Migration `json:"-"` // sorted by host
 
 	unrecordedLoginKeys []*Drift // see [Diff.CheckLoginKeys]
+	mayBeRepaired       []string // hosts of NeedCommand whose cause can end without a change in OpenBao
 }
 
 // HostDiff is the plan for one host: its Steps, and the arguments of their actions. The fields with JSON
