@@ -26,7 +26,7 @@ const bridgeName = "omen0"
 
 // hostNumbers maps each host to the last byte of its IP address. The number also selects the state
 // of the host's software TPM.
-var hostNumbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7, "bao2": 8, "bao3": 9, "node1": 11, "node2": 12, "node3": 13}
+var hostNumbers = map[string]int{"bao": 2, "web3": 3, "web4": 4, "web5": 5, "web6": 6, "web7": 7, "bao2": 8, "bao3": 9, "keylime": 10, "node1": 11, "node2": 12, "node3": 13}
 
 func hostAddress(name string) string { return fmt.Sprintf("10.99.0.%d", hostNumbers[name]) }
 

@@ -80,6 +80,11 @@ func runPage(t *testing.T, module string, p page, hosts ...*debianHost) {
 	for _, h := range hosts {
 		r.hosts[h.name] = h.forTest(t)
 	}
+	// The Keylime guide gives Keylime's servers their own host. Most tests save that host, as the quick start does.
+	if bao, hasBao := r.hosts["bao"]; hasBao && r.hosts["keylime"] == nil {
+		r.hosts["keylime"] = bao
+		r.values["host.keylime"] = "host.bao"
+	}
 	text := string(must.Get(mdtest.ReadPage(filepath.Join(module, p.path)))(t))
 	blocks := mdtest.ParseBlocks(text)
 	for _, section := range p.sections {
@@ -176,6 +181,7 @@ func (r *pageRun) runBlock(block mdtest.Block, directives []mdtest.Directive) {
 func (r *pageRun) editFile(d mdtest.Directive, text string) {
 	r.t.Helper()
 	target, anchor, _ := strings.Cut(d.Argument, " ")
+	anchor = r.expand(anchor)
 	hostNames, path, _ := strings.Cut(target, ":")
 	path = termsafe.Quote(path)
 	for name := range strings.SplitSeq(hostNames, ",") {
