@@ -15,9 +15,11 @@ import (
 )
 
 type runtimePolicyCommand struct {
-	Create createPolicyCommand `cmd:"" help:"Create a runtime policy from a trusted image."`
-	Add    addToPolicyCommand  `cmd:"" help:"Allow new packages or files in a runtime policy."`
-	Check  checkPolicyCommand  `cmd:"" help:"List what a host has run that a runtime policy lacks."`
+	Create createPolicyCommand   `cmd:"" help:"Create a runtime policy from a trusted image."`
+	Add    addToPolicyCommand    `cmd:"" help:"Allow new packages or files in a runtime policy."`
+	Check  checkPolicyCommand    `cmd:"" help:"List what a host has run that a runtime policy lacks."`
+	Export exportPoliciesCommand `cmd:"" help:"Save the verifier's runtime policies in a new directory."`
+	Import importPoliciesCommand `cmd:"" help:"Store exported runtime policies in the verifier."`
 }
 
 type runtimePolicyArgs struct {

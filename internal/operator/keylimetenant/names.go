@@ -11,19 +11,26 @@ import (
 	"funlab.casa/omen/internal/util/lists"
 )
 
-// NamedPolicies lists the runtime policies, apart from those that the verifier stores under the UUID of one agent.
-func (t *Tenant) NamedPolicies(ctx context.Context) ([]string, error) {
+// Policies lists the names of all runtime policies.
+func (t *Tenant) Policies(ctx context.Context) ([]string, error) {
 	var response struct {
 		Results struct {
 			Names []string `json:"runtimepolicy names"`
 		}
 	}
-	if err := t.session.Do(ctx, keylimeapi.Request{Path: "/allowlists/", Limit: maxResponseSize}, &response); err != nil {
+	err := t.session.Do(ctx, keylimeapi.Request{Path: "/allowlists/", Limit: maxResponseSize}, &response)
+	return response.Results.Names, err
+}
+
+// NamedPolicies lists the runtime policies, apart from those that the verifier stores under the UUID of one agent.
+func (t *Tenant) NamedPolicies(ctx context.Context) ([]string, error) {
+	names, err := t.Policies(ctx)
+	if err != nil {
 		return nil, err
 	}
 	agents, err := t.verifier.Agents(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return lists.Subtract(response.Results.Names, slices.Collect(maps.Keys(agents))...), nil
+	return lists.Subtract(names, slices.Collect(maps.Keys(agents))...), nil
 }
