@@ -41,8 +41,9 @@ func testLoginKeyWithoutSSH(f *fixture) {
 
 	h.run(exitRefused, "rm "+loginkeyfile.Path+" && omen-agent login")
 	const exitWaiting = 9
-	f.wantContains(h.run(exitWaiting, join+" --renew nginx"), strings.TrimSpace(h.loginKeyLine()))
-	h.run(exitRefused, loginkey.NoWaitVariable+"=1 "+join+" --renew nginx")
+	otherJoin := strings.Replace(join, " nginx", " nginx trust", 1) // a join that changes nothing does not log in
+	f.wantContains(h.run(exitWaiting, otherJoin), strings.TrimSpace(h.loginKeyLine()))
+	h.run(exitRefused, loginkey.NoWaitVariable+"=1 "+otherJoin)
 	f.wantContains(f.apply(table+h.loginKeyLine()), "replace the login key")
 	h.wantOnlyRootAdmitted()
 }
