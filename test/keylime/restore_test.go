@@ -20,6 +20,7 @@ var keylimeDatabases = []string{verifierDatabase, strings.Replace(verifierDataba
 func (c *controllerEnv) backUpDatabases() {
 	c.t.Helper()
 	for _, database := range keylimeDatabases {
+		must.Get(c.Spire.MustRun(c.ctx, "rm", "-f", database+".backup"))(c.t)
 		c.runSQL(c.ctx, c.t, database, "vacuum into '"+database+".backup'")
 	}
 }
