@@ -78,7 +78,10 @@ func TestHostileServerTestsCoverAllCommands(t *testing.T) {
 func visitCommands(n *kong.Node, parentPath []string, visit func(path []string)) {
 	for _, child := range n.Children {
 		path := append(slices.Clone(parentPath), child.Name)
-		if !child.Hidden && len(child.Children) == 0 {
+		if child.Hidden {
+			continue
+		}
+		if len(child.Children) == 0 {
 			visit(path)
 		}
 		visitCommands(child, path, visit)

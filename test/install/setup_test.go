@@ -9,6 +9,8 @@ import (
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
+	"funlab.casa/omen/internal/testutil/testenv"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 // setupHostScript prepares a machine that passes all checks of omen-setup. Neither systemd nor Podman runs here, so
@@ -17,13 +19,14 @@ const setupHostScript = `rm -rf /usr/share/omen /opt/openbao /etc/containers /et
 mkdir -p /usr/share/omen /opt/openbao/data /opt/openbao/tls /etc/openbao /etc/containers/systemd /usr/lib/systemd/system-generators
 cp -r "$dist/setup" "$dist/keylime" /usr/share/omen/
 install "$dist/setup/omen-setup.sh" bin/omen-setup
+ln -s "$dist/../bin/omen" bin/omen
 touch /usr/lib/systemd/system-generators/podman-system-generator
 rm /etc/os-release
 echo ID=debian >/etc/os-release
 echo packaged >/etc/openbao/openbao.hcl
 certify() { openssl req -x509 -newkey ed25519 -nodes -keyout /opt/openbao/tls/tls.key -out /opt/openbao/tls/tls.crt -subj "$1" 2>/dev/null; }
 certify /O=OpenBao/CN=OpenBao
-stub() { printf '#!/bin/sh\n%s\n' "$2" >bin/$1; chmod +x bin/$1; }
+stub() { rm -f bin/$1; printf '#!/bin/sh\n%s\n' "$2" >bin/$1; chmod +x bin/$1; }
 stub systemctl 'case $1 in cat) test -e /etc/systemd/system/$2 ;; is-active) test -e active ;; daemon-reload | try-restart) ;; *) echo "passed the checks" >&2; exit 1 ;; esac'
 stub podman 'case $2 in exists) test $1 = image -o -e $1-$3 ;; *) echo "passed the checks" >&2; exit 1 ;; esac'
 stub dpkg 'case $1 in --verify) grep -qx packaged /etc/openbao/openbao.hcl || echo "??5?????? c /etc/openbao/openbao.hcl" ;; *) echo amd64 ;; esac'
@@ -31,10 +34,11 @@ stub dpkg-query 'printf installed'
 stub getent true
 stub uname 'echo x86_64'
 stub ss 'cat listeners 2>/dev/null'
-stub ssh 'for command; do :; done; exec sh -c "$command"'
+stub ssh 'for command; do case $command in -G | -O) exit 1 ;; esac; done; exec sh -c "$command"'
 `
 
 func TestSetupRefusesWithoutChange(t *testing.T) {
+	testenv.Require(t, testnet.Setup())
 	if !nstest.Enter(t) {
 		return
 	}
@@ -71,7 +75,11 @@ func TestSetupRefusesWithoutChange(t *testing.T) {
 		{agent, "install -D /dev/null /var/lib/keylime/agent_data.json", "has a Keylime agent's data"},
 		{agent, "echo LISTEN >listeners", "port 9002"},
 		{agent, "install_agent v1.tar", "already has the Keylime agent"},
-		{agent + " -oProxyCommand=x", "", "only letters"},
+		{agent, "install_agent v1.tar; rm -r /opt/keylime-agent; touch /var/lib/keylime/agent_data.json", "no fleet file lists the host"},
+		{"keylime-agent --tag v2 node1", "install_agent v1.tar; touch /var/lib/keylime/agent_data.json", "its runtime policy is unknown"},
+		{agent, `printf 'server = "https://bao.example.test"\n[host.node1]\nssh = false\n' >fleet.toml`, "ssh = false"},
+		{agent + " -oProxyCommand=x", "", "Usage:"},
+		{agent + " 'node2;x'", "", "is neither a host"},
 	} {
 		t.Run(tc.want, func(t *testing.T) {
 			run := enterAgentImageHost(t)

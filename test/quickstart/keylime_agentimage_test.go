@@ -5,12 +5,9 @@
 package quickstart
 
 import (
-	"crypto/sha256"
-	"os"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/debian"
-	"funlab.casa/omen/internal/testutil/must"
 )
 
 const (
@@ -39,8 +36,6 @@ func TestKeylimeAgentFromImageOnNewHost(t *testing.T) {
 	s.rebootNodeWithAgentImage()
 
 	s.publishAgentImage("v0.2.10")
-	s.follow(exportImageGuide)
-	s.follow(allowImageGuide)
 	s.follow("docs/install-keylime.md#update-to-a-newer-image")
 	s.node.expect(0, "tail -c 8 /proc/$(systemctl show --value -p MainPID keylime_agent)/exe; ls /opt", `^v0\.2\.10$`, `^keylime-agent$`)
 	s.node.measureAgentImage()
@@ -92,13 +87,6 @@ func TestKeylimeAgentMovesOutOfContainer(t *testing.T) {
 	s.wantAttestedWithPolicy()
 	s.renewAgent()
 	s.rebootNodeWithAgentImage()
-}
-
-// measureAgentImage imitates IMA, which logs the program's path inside the image.
-func (n keylimeNode) measureAgentImage() {
-	n.t.Helper()
-	digest := sha256.Sum256(must.Get(os.ReadFile(n.RootDir() + "/opt/keylime-agent/usr/bin/keylime_agent"))(n.t))
-	n.measureDigest("/usr/bin/keylime_agent", digest[:])
 }
 
 // assignPolicyWithAgentImage checks that the host's own image is not enough for a runtime policy.

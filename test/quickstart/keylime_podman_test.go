@@ -132,9 +132,7 @@ func (s *containerSite) restorePolicies() {
 
 func (s *containerSite) upgradeImages() {
 	s.values["TAG"] = "v7.99.0"
-	s.mustRun("for name in quay.io/keylime/keylime_{verifier,registrar,tenant}; do podman tag $name:v7.14.3 $name:v7.99.0 && podman untag $name:v7.14.3 $name:v7.14.3; done")
+	s.mustRun("for name in quay.io/keylime/keylime_{verifier,registrar,tenant}; do podman tag $name:v7.14.3 $name:v7.99.0; done")
 	s.follow("docs/keylime-containers.md#upgrade-the-servers-images")
-	s.follow("docs/keylime-containers.md#restart-or-stop-a-server")
-	s.follow(checkGuide)
 	s.expect(0, "podman ps --format '{{.Image}}'", "verifier:v7.99.0", "registrar:v7.99.0")
 }

@@ -5,6 +5,7 @@
 package quickstart
 
 import (
+	"crypto/sha256"
 	"os"
 	"path/filepath"
 
@@ -69,4 +70,11 @@ func (s *containerSite) prepareAgentProgram(root string) string {
 	must.OK(s.t, debian.Root(root).WriteFile("/opt/launcher", launcher))
 	nstest.Run(s.t, "sh", "-ec", `mkdir -p "$0$1"; cp -a "$1/." "$0$1"; install -D -t "$0/usr/etc/keylime" "$1/share/keylime/logging.conf"`, root, s.tools.Venv)
 	return root + "/opt/launcher"
+}
+
+// measureAgentImage imitates IMA, which logs the program's path inside the image.
+func (n keylimeNode) measureAgentImage() {
+	n.t.Helper()
+	digest := sha256.Sum256(must.Get(os.ReadFile(n.RootDir() + "/opt/keylime-agent/usr/bin/keylime_agent"))(n.t))
+	n.measureDigest("/usr/bin/keylime_agent", digest[:])
 }

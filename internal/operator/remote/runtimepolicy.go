@@ -27,8 +27,13 @@ func (runner *hostRunner) checkInstall(ctx context.Context, p *Package) error {
 }
 
 // AddToPolicy passes checksums to "omen runtime-policy add" on the tenant's host, and returns its JSON output.
-// It uses a connection of its own, because the rollout may be working on that host.
-func (c *Client) AddToPolicy(ctx context.Context, tenant fleet.Host, policy string, checksums []byte) (output []byte, err error) {
+func (c *Client) AddToPolicy(ctx context.Context, tenant fleet.Host, policy string, checksums []byte) ([]byte, error) {
+	return c.RunOmen(ctx, tenant, checksums, "runtime-policy", "add", "--output", "json", "--", policy, "-")
+}
+
+// RunOmen runs omen as root on the tenant's host, and returns its output. It uses a connection of its own, because
+// the rollout may be working on that host.
+func (c *Client) RunOmen(ctx context.Context, tenant fleet.Host, input []byte, args ...string) (output []byte, err error) {
 	omen := "omen"
 	switch {
 	case IsLocal(tenant.SSH):
@@ -43,7 +48,7 @@ func (c *Client) AddToPolicy(ctx context.Context, tenant fleet.Host, policy stri
 	runner := newHostRunner(&tenant)
 	defer runner.disconnect(ctx)
 	// In a directory that has a file named "-", omen would read that file.
-	output, err = runner.runScript(ctx, bytes.NewReader(checksums), `cd / && exec "$1" runtime-policy add --output json -- "$2" -`, omen, policy)
+	output, err = runner.runScript(ctx, bytes.NewReader(input), `cd / && exec "$@"`, append([]string{omen}, args...)...)
 	if failure, ok := errors.AsType[*Error](err); ok {
 		for _, line := range failure.output {
 			if message, isError := strings.CutPrefix(line, "omen: error: "); isError {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package tenanthost reads and extends Keylime's runtime policies for "omen plan" and "omen apply".
+// Package tenanthost reads and extends Keylime's runtime policies for "omen plan", "omen apply" and omen-setup.
 //
 // Only the tenant may do that, and the tenant of another fleet may be on this machine. The package therefore
 // works only on a host that has tenant in the fleet file. Start reading at [Policies.Guard].
@@ -48,7 +48,8 @@ type additions struct {
 func (p *Policies) Guard(h *fleet.Host, policies []planner.RuntimePolicy, onAdd func(note string)) {
 	p.Runner.GuardInstall(h, func(ctx context.Context, file string) error {
 		for _, policy := range policies {
-			if err := p.allow(ctx, policy, file, onAdd); err != nil {
+			note := func() { onAdd("added the package to " + policy.String()) }
+			if err := p.Allow(ctx, policy, file, note); err != nil {
 				// The cause is not wrapped, so that the caller does not mistake it for a failure to reach h or OpenBao.
 				return errhint.Errorf(strings.TrimSpace(errhint.Of(err)+"\n"+skipHint), "the package was not installed, because omen cannot allow it in %s: %s", policy, err.Error())
 			}
@@ -59,7 +60,9 @@ func (p *Policies) Guard(h *fleet.Host, policies []planner.RuntimePolicy, onAdd 
 
 const skipHint = `if you have allowed the package in the policy yourself, add --skip-policy. See "Upgrade omen-agent" in /usr/share/doc/omen/docs/keylime.md`
 
-func (p *Policies) allow(ctx context.Context, policy planner.RuntimePolicy, file string, onAdd func(string)) error {
+// Allow returns once the verifier allows the programs of a package or an unpacked image in a policy. It calls onAdd
+// if it has changed the policy.
+func (p *Policies) Allow(ctx context.Context, policy planner.RuntimePolicy, file string, onAdd func()) error {
 	err := p.addOnce(ctx, policy, file, onAdd)
 	switch {
 	case !errors.Is(err, keylimetenant.ErrNoPolicy):
@@ -77,7 +80,7 @@ func (p *Policies) allow(ctx context.Context, policy planner.RuntimePolicy, file
 	return nil
 }
 
-func (p *Policies) addOnce(ctx context.Context, policy planner.RuntimePolicy, file string, onAdd func(string)) error {
+func (p *Policies) addOnce(ctx context.Context, policy planner.RuntimePolicy, file string, onAdd func()) error {
 	value, _ := p.additions.LoadOrStore(policy.Name, &additions{byFile: map[string]error{}})
 	done := value.(*additions)
 	done.mu.Lock()
@@ -88,14 +91,14 @@ func (p *Policies) addOnce(ctx context.Context, policy planner.RuntimePolicy, fi
 	count, err := p.add(ctx, policy.Name, file)
 	done.byFile[file] = err
 	if count > 0 {
-		onAdd("added the package to " + policy.String())
+		onAdd()
 	}
 	return err
 }
 
 // add returns the number of digests that the policy has gained.
 func (p *Policies) add(ctx context.Context, name, file string) (int, error) {
-	tenant := tenantOf(p.Fleet)
+	tenant := Find(p.Fleet)
 	if tenant == nil {
 		return 0, errors.New("no host in the fleet file has tenant")
 	}
@@ -120,8 +123,8 @@ func (p *Policies) add(ctx context.Context, name, file string) (int, error) {
 	return result.Added, nil
 }
 
-// tenantOf returns this machine if it has tenant, and otherwise the host that polls Keylime, if any.
-func tenantOf(f *fleet.Fleet) *fleet.Host {
+// Find returns this machine if it has tenant, and otherwise the host that polls Keylime, if any.
+func Find(f *fleet.Fleet) *fleet.Host {
 	tenants := f.HostsRunning("tenant")
 	if i := slices.IndexFunc(tenants, func(h *fleet.Host) bool { return remote.IsLocal(h.SSH) }); i >= 0 {
 		return tenants[i]
@@ -131,6 +134,6 @@ func tenantOf(f *fleet.Fleet) *fleet.Host {
 
 // isLocal reports whether this machine has tenant in the fleet file.
 func isLocal(f *fleet.Fleet) bool {
-	tenant := tenantOf(f)
+	tenant := Find(f)
 	return tenant != nil && remote.IsLocal(tenant.SSH)
 }
