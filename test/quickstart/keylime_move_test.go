@@ -6,12 +6,7 @@ package quickstart
 
 import (
 	"fmt"
-	"path/filepath"
 	"testing"
-
-	"funlab.casa/omen/internal/testutil/mdtest"
-	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nstest"
 )
 
 // movedFleet has Keylime's servers on the first host, and an empty table for the second.
@@ -38,7 +33,7 @@ func TestKeylimeServersMove(t *testing.T) {
 	site.node.WriteFile("/etc/systemd/system/keylime_agent.service.d/retry.conf", agentRetryDropIn)
 	site.node.mustRun("systemctl daemon-reload")
 	target := e.bootNode("node2")
-	target.mustRun("systemd-tmpfiles --create keylime.conf && dpkg --install packages/omen-agent_*_amd64.deb")
+	target.mustRun("systemd-tmpfiles --create keylime.conf && dpkg --install packages/omen-agent_*_amd64.deb packages/omen_*_amd64.deb")
 	for _, h := range []*debianHost{e.debianHost, target.debianHost} {
 		(&keylimeEnv{debianHost: h}).pollFaster()
 	}
@@ -54,7 +49,7 @@ func TestKeylimeServersMove(t *testing.T) {
 		e.expect(0, "omen apply --yes")
 		between()
 		e.expect(0, "omen apply --yes --wait 5m")
-		runPage(t, e.tools.Module, page{path: checkGuide, values: map[string]string{"UUID": uuid}}, to.actingAs("bao"))
+		runPage(t, e.tools.Module, page{path: checkGuide, values: map[string]string{"UUID": uuid}}, to.actingAs("keylime"))
 		e.waitForOutput("omen host node1", `attested by Keylime \(policy "base"\)`)
 	}
 
@@ -81,27 +76,12 @@ func (h *debianHost) actingAs(name string) *debianHost {
 	return &clone
 }
 
-const exportGuide = "docs/keylime.md#export-the-policies"
-
 func (e *keylimeEnv) exportPolicies(h *debianHost) {
 	e.t.Helper()
-	h.installJQ()
-	runPage(e.t, e.tools.Module, page{path: exportGuide}, h.actingAs("bao"))
+	runPage(e.t, e.tools.Module, page{path: "docs/keylime.md#export-the-policies"}, h.actingAs("keylime"))
 }
 
-// importPolicies first defines the function of the export, as the page says.
 func (e *keylimeEnv) importPolicies(h *debianHost) {
 	e.t.Helper()
-	h.installJQ()
-	blocks := mdtest.ParseBlocks(string(must.Get(mdtest.ReadPage(filepath.Join(e.tools.Module, exportGuide)))(e.t)))
-	define := must.Get(mdtest.ParseExchanges(blocks[0].Text))(e.t)[0].Command
-	if output, code := h.startPageCommand("/run/page-import", define, &inputQueue{}).finish(); code != 0 {
-		e.t.Fatal(output)
-	}
-	runPage(e.t, e.tools.Module, page{path: "docs/keylime.md#import-the-policies", shell: "import"}, h.actingAs("bao"))
-}
-
-// installJQ copies this machine's jq, because the hosts have no network.
-func (h *debianHost) installJQ() {
-	nstest.Run(h.t, "sh", "-ec", `for file in /usr/bin/jq $(ldd /usr/bin/jq | awk '$2 == "=>" {print $3}'); do [ -e "$0$file" ] || install -D $file "$0$file"; done`, h.RootDir())
+	runPage(e.t, e.tools.Module, page{path: "docs/keylime.md#import-the-policies"}, h.actingAs("keylime"))
 }

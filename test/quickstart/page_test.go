@@ -5,7 +5,6 @@
 package quickstart
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -53,8 +52,6 @@ type page struct {
 	untrustedTPMs bool
 	// hasBuildStep skips the page's sh blocks, which run on the build machine.
 	hasBuildStep bool
-	// shell continues an earlier shell with the same name, with its variables and functions.
-	shell string
 }
 
 // A pageRun is the state of a page that is being run.
@@ -73,7 +70,7 @@ const pageWaitTimeout = 4 * time.Minute
 // reports every stale sample. It stops at the first unexpected exit code.
 func runPage(t *testing.T, module string, p page, hosts ...*debianHost) {
 	t.Helper()
-	r := &pageRun{page: p, t: t, hosts: map[string]*debianHost{}, shellState: "/run/page-" + cmp.Or(p.shell, rand.Text())}
+	r := &pageRun{page: p, t: t, hosts: map[string]*debianHost{}, shellState: "/run/page-" + rand.Text()}
 	if r.values == nil {
 		r.values = map[string]string{}
 	}
