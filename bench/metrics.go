@@ -300,6 +300,7 @@ var defaultSections = []section{
 			{"next_host_fleet_lines", atMost(2, "lines of fleet.toml for a further host")},
 			{"host_files_by_hand", atMost(0, "files that you write on a host, besides nginx's own configuration")},
 			{"safe_site_commands", atMost(6, "commands from the end of the quick start through the checklist's first five items")},
+			{"restore_commands", atMost(3, "commands that restore a lost machine, after its packages are installed")},
 			{"first_hour_seconds", atMost(60, "seconds until both hosts serve")},
 		},
 	},

@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/restore"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -30,7 +31,8 @@ type backupSetupCommand struct{}
 // Help returns the long description for "omen backup setup --help".
 func (*backupSetupCommand) Help() string {
 	return `From then on, the nightly backup also saves this machine's files, and Keylime's databases. It keeps keys
-that OpenBao still has. Run it as root, with an administrator's token. omen-setup does that for you.`
+that OpenBao still has. Run it as root, with an administrator's token. Without a token, it asks
+for a login. omen-setup runs it for you.`
 }
 
 // Run creates the keys.
@@ -42,10 +44,18 @@ func (*backupSetupCommand) Run(s *session) error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("%w: this command needs root", errUsage)
 	}
-	isNew, err := machine.SetUp(openbao.Connect(s.ctx))
+	bao := openbao.Connect(s.ctx)
+	// The machine of Keylime's servers has no bao command, and should keep no token.
+	if openbao.LacksToken(bao.Err()) && s.isInteractive() {
+		if bao, err = restore.LogIn(openbao.ConnectAnonymously(s.ctx), newTerminalOperator(s, false)); err != nil {
+			return err
+		}
+	}
+	isNew, err := machine.SetUp(bao)
 	if err != nil {
 		return err
 	}
+	s.keepFirstFleetFile(bao, machine)
 	return showResult(s, map[string]bool{"created": isNew}, func(w io.Writer, _ map[string]bool) {
 		termsafe.Fprintf(w, "OpenBao has the key for the backups of %s.\n", machine.Name)
 	})
@@ -112,6 +122,21 @@ func (c *backupDecryptCommand) Run(s *session) error {
 		return err
 	}
 	return b.Decrypt(bao, s.stdout)
+}
+
+// keepFirstFleetFile keeps the current directory's fleet file, so that a running site's backup has one before
+// the next apply.
+func (s *session) keepFirstFleetFile(bao *openbao.Client, machine backup.Machine) {
+	kept, err := machine.FleetFiles()
+	if err != nil || len(kept) > 0 {
+		return
+	}
+	if _, err := s.readFleet(defaultFleetFile); err != nil {
+		return
+	}
+	if namespace, err := s.selectNamespace(defaultFleetFile); err == nil {
+		s.keepFleetFile(bao.WithNamespace(namespace), defaultFleetFile)
+	}
 }
 
 // keepFleetFile gives the nightly backup the fleet file that root applies. A failure does not stop the apply.

@@ -99,10 +99,11 @@ fetch_image() {
 		die "cannot download $1" "check this machine's connection to ${images%/*}. If the tag does not exist, pass another with --tag"
 }
 
-# A command may create one container, to read an image's files.
+# A command may create one container, to read an image's files, and one file with a secret.
 clean_up() {
 	[ -z "$container" ] || podman rm "$container" >/dev/null
 	[ -z "$work" ] || rm -rf "$work"
+	[ -z "$secret_file" ] || rm -f "$secret_file"
 }
 
 finish() {
@@ -111,7 +112,7 @@ finish() {
 	[ "$status" = 0 ] || echo "omen-setup: the setup is unfinished. To continue, run the same command again." >&2
 }
 
-work='' container='' is_portable='' tag='' chosen_tag='' by_hand=''
+work='' container='' secret_file='' is_portable='' tag='' chosen_tag='' by_hand=''
 case ${1-} in
 openbao | keylime-servers | keylime-agent | protect | restore)
 	# shellcheck source=/dev/null

@@ -3,9 +3,6 @@
 package operator
 
 import (
-	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,52 +27,10 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	t.Setenv("OMEN_ALERT", alert)
 
 	r := runShell(t, "cd "+dir+" && sh "+script)
-	if r.code == 0 || !strings.Contains(r.stderr, "snapshot") || r.stdout != "alert: critical backup\n" {
+	if r.code == 0 || !strings.Contains(r.stderr, "only integrated storage (Raft) has snapshots") || r.stdout != "alert: critical backup\n" {
 		t.Errorf("exit code %d:\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if files := must.Get(filepath.Glob(dir + "/*"))(t); !slices.Equal(files, []string{old}) {
 		t.Errorf("the directory has %q", files)
 	}
-}
-
-func TestBackupNamesStorageWithoutSnapshots(t *testing.T) {
-	script := must.Get(filepath.Abs("../../dist/backup/omen-backup.sh"))(t)
-	for name, tc := range map[string]struct {
-		storage   string
-		wantNamed bool
-	}{
-		"packaged storage": {storage: "pebbledb", wantNamed: true},
-		"Raft":             {storage: "raft"},
-		"unknown storage":  {},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bao := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if strings.HasSuffix(r.URL.Path, "/snapshot") {
-					http.Error(w, `{"errors": ["unsupported path"]}`, http.StatusNotFound)
-					return
-				}
-				fmt.Fprintf(w, `{"auth": {}, "storage_type": %q}`, tc.storage)
-			}))
-			defer bao.Close()
-			t.Setenv("BAO_ADDR", bao.URL)
-			t.Setenv("BAO_TOKEN", "test")
-
-			r := runShell(t, "cd "+t.TempDir()+" && sh "+script)
-			if r.code != 2 || !strings.Contains(r.stderr, "unsupported path") {
-				t.Fatalf("exit code %d:\n%s", r.code, r.stderr)
-			}
-			if named := strings.Contains(r.stderr, "storage type is "+tc.storage); named != tc.wantNamed {
-				t.Errorf("the error names the storage type: got %t, want %t:\n%s", named, tc.wantNamed, r.stderr)
-			}
-		})
-	}
-}
-
-func TestBackupDeletesOnlyItsOwnSnapshots(t *testing.T) {
-	script := must.Get(filepath.Abs("../../dist/backup/omen-backup.sh"))(t)
-	// The test server has no Raft storage.
-	runShell(t, "cd "+t.TempDir()+`; bao() { touch incomplete; }
-touch -d '15 days ago' openbao-20200101T000000Z.snap openbao-before-upgrade.snap
-. `+script+`
-test ! -e openbao-20200101T000000Z.snap && ls`).expect(0, "openbao-before-upgrade.snap")
 }

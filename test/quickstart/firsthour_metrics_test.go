@@ -53,6 +53,11 @@ func (s readerSteps) countCommands(hostPrefix string) (n float64) {
 	return n
 }
 
+func countPageCommands(t *testing.T, module string, p page) float64 {
+	t.Helper()
+	return readSteps(t, module, p).countCommands("")
+}
+
 var fileWritePattern = regexp.MustCompile(`>|\b(editor|vi|nano|tee|sed -i)\b`)
 
 // countManualFiles returns the number of files that the operator has to write on hosts other than
@@ -80,7 +85,7 @@ func (s readerSteps) countLastHostLines() float64 {
 // metricLimits holds the maximum value of each metric that TestFirstHour measures.
 var metricLimits = map[string]float64{
 	"first_host_commands": 5, "next_host_commands": 0, "next_host_commands_no_ssh": 2,
-	"next_host_fleet_lines": 2, "host_files_by_hand": 0, "first_hour_seconds": 60,
+	"next_host_fleet_lines": 2, "host_files_by_hand": 0, "first_hour_seconds": 60, "restore_commands": 3,
 	"safe_site_commands": 6,
 }
 

@@ -61,6 +61,7 @@ func TestFirstHour(t *testing.T) {
 		"next_host_fleet_lines":     sshSteps.countLastHostLines(),
 		"host_files_by_hand":        sshSteps.countManualFiles() + approvalSteps.countManualFiles(),
 		"safe_site_commands":        readSteps(t, f.tools.Module, safeSitePage()).countCommands(""),
+		"restore_commands":          max(countPageCommands(t, f.tools.Module, restorePage()), countPageCommands(t, f.tools.Module, keylimeRestorePage())),
 		"first_hour_seconds":        elapsed.Seconds(),
 	})
 	if os.Getenv(metricsFileEnv) != "" {

@@ -33,7 +33,7 @@ func TestClusterRestorePage(t *testing.T) {
 	f, standbys := startClusterFleet(t)
 	f.bao.mustRun(`echo 'path "sys/auth" { capabilities = ["read"] }' | bao policy write colleague -`)
 	asColleague := "BAO_TOKEN=" + f.bao.mustRun("bao token create -policy=colleague -field=token") + " "
-	f.run(t, page{path: "docs/outages.md#back-up"})
+	f.bao.mustRun("bao operator raft snapshot save openbao.snap")
 
 	f.bao.mustRun("omen quarantine --yes web3")
 	f.bao.mustRun(`echo 'path "sys/mounts" { capabilities = ["read"] }' | bao policy write colleague -`)
@@ -59,7 +59,7 @@ func TestClusterRestorePage(t *testing.T) {
 	// The daemon may still be retrying a login, for which it locks the software TPM.
 	f.web3.mustRun("systemctl stop omen-agent && omen-agent renew")
 	f.web3.mustRun("ip route del unreachable " + hostAddress("bao") + " && systemctl start omen-agent")
-	f.run(t, page{path: "docs/outages.md#3-bring-the-hosts-up-to-date"})
+	f.run(t, page{path: "docs/outages.md#bring-the-hosts-up-to-date"})
 	wantServed(t, f.bao.mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
 

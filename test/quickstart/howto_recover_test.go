@@ -45,8 +45,8 @@ func (f *operatedFleet) outliveOldCertificates() {
 }
 
 func (f *operatedFleet) checkBackupPage(t *testing.T) {
-	waitUntilActive := func(*pageRun) { f.bao.waitForMessage("bao status", " active") }
-	f.runHowTo(t, "docs/outages.md#back-up-and-restore-openbao", map[string]func(*pageRun){
+	f.bao.mustRun("bao operator raft snapshot save openbao.snap")
+	f.runHowTo(t, "docs/outages.md#back-up-and-restore", map[string]func(*pageRun){
 		"secretStored": func(*pageRun) {
 			f.bao.mustRun("bao secrets enable -path=kv kv-v2")
 			f.bao.waitForSuccess("bao kv put kv/shared/app password=newer")
@@ -56,11 +56,6 @@ func (f *operatedFleet) checkBackupPage(t *testing.T) {
 			f.web3.mustRun("omen-agent renew")
 			f.bao.mustRun("omen quarantine --yes web4")
 		},
-		"serverLost": func(*pageRun) {
-			f.bao.mustRun("systemctl stop openbao.service && rm -r /var/lib/openbao/* .vault-token && systemctl start openbao.service")
-			f.bao.waitForMessage("bao status", "Initialized")
-		},
-		"nodeBecomesActive": waitUntilActive,
 		"restoreBeforeRotation": func(*pageRun) {
 			for range 2 {
 				f.bao.runAndMatch("10", "omen ca replace --yes")
@@ -75,7 +70,7 @@ func (f *operatedFleet) checkBackupPage(t *testing.T) {
 			f.web3.mustRun("omen-agent report")
 			f.web4.mustRun("omen-agent report")
 		},
-	})
+	}, "Before a restore, save newer secrets", "Go back to a snapshot", "Bring the hosts up to date", "If the snapshot is older than a CA rotation")
 	f.renewAll()
 	f.wantIssuedByCurrentRoot(t, "web3", "web3.example.test")
 }

@@ -34,8 +34,8 @@ type Manifest struct {
 	Time        time.Time `json:"time"`
 	FilesSHA256 string    `json:"files_sha256"`
 
-	OpenBao *OpenBaoPart `json:"openbao,omitempty"` // nil for a machine without OpenBao
-	Keylime *KeylimePart `json:"keylime,omitempty"` // nil for a machine without Keylime's servers
+	OpenBao *OpenBaoPart `json:"openbao,omitzero"` // nil for a machine without OpenBao
+	Keylime *KeylimePart `json:"keylime,omitzero"` // nil for a machine without Keylime's servers
 
 	Failed  []string `json:"failed,omitempty"`   // the parts that the job could not save
 	LeftOut []string `json:"left_out,omitempty"` // what the job never saves, such as a file with an SSH key
@@ -45,9 +45,8 @@ type Manifest struct {
 type OpenBaoPart struct {
 	SnapshotSHA256 string `json:"snapshot_sha256"`
 	Seal           string `json:"seal"`
-	// Address and CAFile are the job's BAO_ADDR and BAO_CACERT.
-	Address string `json:"address"`
-	CAFile  string `json:"ca_file,omitempty"`
+	// AuditDirs must exist before OpenBao can be unsealed, and so before the configuration can be decrypted.
+	AuditDirs []string `json:"audit_dirs,omitempty"`
 }
 
 // KeylimePart describes the Keylime servers of a backup.

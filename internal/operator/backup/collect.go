@@ -43,6 +43,7 @@ const (
 type collector struct {
 	Machine
 	manifest *Manifest
+	caFile   string
 	files    *tar.Writer
 	added    map[string]bool
 	failures []error
@@ -69,7 +70,7 @@ func (c *collector) savePart(name string, save func() error) {
 }
 
 func (c *collector) findHost() error {
-	text, err := safefs.ReadFile(c.path(agentStateFile), maxFileSize)
+	text, err := safefs.ReadFile(c.Path(agentStateFile), maxFileSize)
 	if err != nil {
 		return safefs.IgnoreNotExist(err)
 	}
@@ -96,7 +97,7 @@ func (c *collector) addJobs() error {
 		if err := c.addUnits("omen-"+job+".service", "omen-"+job+".timer"); err != nil {
 			return err
 		}
-		environment, err := safefs.ReadFile(c.path(ConfigDir+"/"+job+".env"), maxFileSize)
+		environment, err := safefs.ReadFile(c.Path(ConfigDir+"/"+job+".env"), maxFileSize)
 		if safefs.IgnoreNotExist(err) != nil {
 			return err
 		}
@@ -131,7 +132,7 @@ func (c *collector) addOpenBao() error {
 	if err := c.addTree(MachineFiles, "/etc/logrotate.d/openbao", nil); err != nil {
 		return err
 	}
-	text, err := safefs.ReadFile(c.path(ServerConfigFile), maxFileSize)
+	text, err := safefs.ReadFile(c.Path(ServerConfigFile), maxFileSize)
 	if err != nil {
 		return err
 	}
@@ -139,12 +140,13 @@ func (c *collector) addOpenBao() error {
 	if err != nil {
 		return err
 	}
+	c.manifest.OpenBao.AuditDirs = config.AuditDirs
 	names := config.TLSFiles
-	if caFile := c.manifest.OpenBao.CAFile; caFile != "" {
-		names = append(names, caFile)
+	if c.caFile != "" {
+		names = append(names, c.caFile)
 	}
 	for _, name := range names {
-		if err := c.addFile(MachineFiles, name, c.path(name)); err != nil {
+		if err := c.addFile(MachineFiles, name, c.Path(name)); err != nil {
 			return err
 		}
 	}
@@ -153,7 +155,7 @@ func (c *collector) addOpenBao() error {
 
 // addTree adds a file, or a directory with all its files, if it exists. skip may be nil.
 func (c *collector) addTree(group Group, name string, skip func(name string) bool) error {
-	return c.addTreeFrom(group, name, c.path(name), skip)
+	return c.addTreeFrom(group, name, c.Path(name), skip)
 }
 
 // addTreeFrom saves the content of a symlink to a file, but does not enter a symlink to a directory below source.

@@ -47,15 +47,15 @@ func (m Machine) RecordFleetFile(file FleetFile) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(m.path(appliedFleetsFile)), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(m.Path(appliedFleetsFile)), 0o700); err != nil {
 		return err
 	}
-	return safefs.WriteFileSynced(m.path(appliedFleetsFile), text, 0o600)
+	return safefs.WriteFileSynced(m.Path(appliedFleetsFile), text, 0o600)
 }
 
 // FleetFiles returns what [Machine.RecordFleetFile] has kept. The most recent file is last.
 func (m Machine) FleetFiles() ([]FleetFile, error) {
-	text, err := readOptional(m.path(appliedFleetsFile))
+	text, err := readOptional(m.Path(appliedFleetsFile))
 	if err != nil || text == nil {
 		return nil, err
 	}

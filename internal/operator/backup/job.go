@@ -21,11 +21,14 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
+// snapshotTokenFile exists if the job takes snapshots, whether or not OpenBao runs from its package on this machine.
+const snapshotTokenFile = ConfigDir + "/backup.token" //nolint:gosec // a path
+
 // A Job saves one backup of a machine.
 type Job struct {
 	Machine
 	Dir     string                 // absolute path of the directory for the backups
-	Connect func() *openbao.Client // not called on a machine without OpenBao
+	Connect func() *openbao.Client // called only for a snapshot
 	CAFile  string                 // the file that verifies OpenBao's listener; empty for the system's CAs
 	// CopyProgram, if set, runs once for each new file. It gets the file's path.
 	CopyProgram string
@@ -58,7 +61,7 @@ func (j Job) Run(ctx context.Context) (result Result, err error) {
 	}
 	manifest := &Manifest{Machine: j.Name, Time: j.Now.UTC().Truncate(time.Second)}
 	var snapshot []string
-	if keys == nil || keys.HasOpenBao {
+	if keys == nil || keys.HasOpenBao || exists(j.Path(snapshotTokenFile)) {
 		path, err := j.saveSnapshot(manifest, keys)
 		if errors.Is(err, errSnapshotLacksKey) {
 			keys, archiveErr = nil, err
@@ -113,13 +116,17 @@ func (j Job) saveSnapshot(manifest *Manifest, keys *machineKeys) (path string, e
 	if keys != nil && !facts.hasKey {
 		return path, errhint.Errorf(setupHint, "%w", errSnapshotLacksKey)
 	}
-	manifest.OpenBao = &OpenBaoPart{SnapshotSHA256: facts.sha256, Seal: status.Seal, Address: bao.Address, CAFile: j.CAFile}
+	if keys != nil && keys.HasOpenBao {
+		manifest.OpenBao = &OpenBaoPart{SnapshotSHA256: facts.sha256, Seal: status.Seal}
+	} else if keys != nil {
+		manifest.LeftOut = append(manifest.LeftOut, "OpenBao's configuration, because "+ServerConfigFile+" names no Raft storage on this machine")
+	}
 	return path, nil
 }
 
 // saveArchive returns the archive's path, if it has saved one. That archive lacks a part if err is not nil.
 func (j Job) saveArchive(ctx context.Context, manifest *Manifest, keys *machineKeys) (paths []string, err error) {
-	c := &collector{Machine: j.Machine, manifest: manifest}
+	c := &collector{Machine: j.Machine, manifest: manifest, caFile: j.CAFile}
 	path, err := j.save(archiveName(j.Name, manifest.Time), func(file *os.File) error {
 		buffer := bufio.NewWriterSize(file, 1<<20)
 		err := writeArchive(buffer, keys, manifest, func(files *tar.Writer) error {

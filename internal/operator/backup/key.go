@@ -68,10 +68,11 @@ type Machine struct {
 	Name string // its host name
 }
 
-func (m Machine) path(name string) string { return filepath.Join(cmp.Or(m.Root, "/"), name) }
+// Path returns the place of one of the machine's files.
+func (m Machine) Path(name string) string { return filepath.Join(cmp.Or(m.Root, "/"), name) }
 
 // IsSetUp reports whether [Machine.SetUp] has turned the archive on.
-func (m Machine) IsSetUp() bool { return exists(m.path(settingsFile)) }
+func (m Machine) IsSetUp() bool { return exists(m.Path(settingsFile)) }
 
 // exists also returns true if it cannot tell, so that the caller's next step reports the error.
 func exists(path string) bool {
@@ -81,7 +82,7 @@ func exists(path string) bool {
 
 func (m Machine) readKeys() (*machineKeys, error) {
 	keys := new(machineKeys)
-	text, err := safefs.ReadFile(m.path(settingsFile), maxManifestSize)
+	text, err := safefs.ReadFile(m.Path(settingsFile), maxManifestSize)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +95,7 @@ func (m Machine) readKeys() (*machineKeys, error) {
 	if keys.recipient, err = age.ParseX25519Recipient(keys.Recipient); err != nil {
 		return nil, fmt.Errorf("%s: %w", settingsFile, err)
 	}
-	seed, err := safefs.ReadFile(m.path(signingKeyFile), ed25519.SeedSize)
+	seed, err := safefs.ReadFile(m.Path(signingKeyFile), ed25519.SeedSize)
 	if err != nil {
 		return nil, err
 	}
@@ -153,13 +154,13 @@ func (m Machine) writeKeys(s settings, signer ed25519.PrivateKey) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(m.path(ConfigDir), 0o700); err != nil {
+	if err := os.MkdirAll(m.Path(ConfigDir), 0o700); err != nil {
 		return err
 	}
-	if err := safefs.WriteFileSynced(m.path(signingKeyFile), signer.Seed(), 0o600); err != nil {
+	if err := safefs.WriteFileSynced(m.Path(signingKeyFile), signer.Seed(), 0o600); err != nil {
 		return err
 	}
-	return safefs.WriteFileSynced(m.path(settingsFile), append(text, '\n'), 0o600)
+	return safefs.WriteFileSynced(m.Path(settingsFile), append(text, '\n'), 0o600)
 }
 
 func enableKeyMount(bao *openbao.Client) {

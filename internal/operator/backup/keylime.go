@@ -38,7 +38,7 @@ type keylimeServer struct {
 func (m Machine) keylimeServers() (servers []keylimeServer) {
 	for _, profile := range keylime.Profiles() {
 		database, isServer := map[string]string{keylime.Verifier: VerifierDatabase, keylime.Registrar: registrarDatabase}[profile.Name]
-		hasQuadlet := exists(m.path(quadletOf(profile)))
+		hasQuadlet := exists(m.Path(quadletOf(profile)))
 		if isServer && (hasQuadlet || slices.ContainsFunc(profile.Units, m.isEnabled)) {
 			servers = append(servers, keylimeServer{profile, database})
 		}
@@ -51,7 +51,7 @@ func quadletOf(profile keylime.Profile) string {
 }
 
 func (m Machine) isEnabled(unit string) bool {
-	links, _ := filepath.Glob(m.path("/etc/systemd/system/*.wants/" + unit)) // the pattern is valid
+	links, _ := filepath.Glob(m.Path("/etc/systemd/system/*.wants/" + unit)) // the pattern is valid
 	return len(links) > 0
 }
 
@@ -69,7 +69,7 @@ var imageTagPattern = regexp.MustCompile(`(?m)^Image=\S+:([A-Za-z0-9_][A-Za-z0-9
 
 func (c *collector) addKeylimeSettings(servers []keylimeServer) error {
 	for _, server := range servers {
-		quadlet, err := readOptional(c.path(quadletOf(server.Profile)))
+		quadlet, err := readOptional(c.Path(quadletOf(server.Profile)))
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 		return err
 	}
 	for _, server := range servers {
-		settings, err := server.Load(c.path("/"))
+		settings, err := server.Load(c.Path("/"))
 		if err != nil {
 			return err
 		}
@@ -108,7 +108,7 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 			server.database = inDataDir
 			file = filepath.Join(dir, inDataDir)
 		default:
-			file = c.path(file)
+			file = c.Path(file)
 		}
 		if err := c.addDatabase(ctx, server.database, file); err != nil {
 			return err
@@ -120,13 +120,13 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 // KeylimeDataDir returns the directory of the host in which Keylime's servers keep their databases.
 func (m Machine) KeylimeDataDir(ctx context.Context) (string, error) {
 	const mountFormat = `{{range .Mounts}}{{if eq .Destination "` + keylimeDataDir + `"}}{{.Source}}{{end}}{{end}}`
-	quadlets, _ := filepath.Glob(m.path(quadletDir + "/keylime_*.container")) // the pattern is valid
+	quadlets, _ := filepath.Glob(m.Path(quadletDir + "/keylime_*.container")) // the pattern is valid
 	if len(quadlets) > 0 {
 		return run(ctx, "podman", "volume", "inspect", "--format", "{{.Mountpoint}}", "keylime")
 	}
-	unit, err := readOptional(m.path("/etc/systemd/system/keylime_verifier.service"))
+	unit, err := readOptional(m.Path("/etc/systemd/system/keylime_verifier.service"))
 	if err != nil || !strings.Contains(string(unit), "docker compose") {
-		return m.path(keylimeDataDir), err
+		return m.Path(keylimeDataDir), err
 	}
 	project, err := run(ctx, "systemctl", "show", "--value", "--property=WorkingDirectory", "keylime_verifier.service")
 	if err != nil {

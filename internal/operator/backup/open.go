@@ -16,7 +16,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"time"
 
 	"filippo.io/age"
 
@@ -39,7 +38,7 @@ type Backup struct {
 
 // Open finds the files of the backup that path belongs to, and checks that none is damaged or cut off.
 func Open(path string) (*Backup, error) {
-	b, err := find(path)
+	b, err := Find(path)
 	if err != nil {
 		return nil, err
 	}
@@ -61,8 +60,9 @@ func Open(path string) (*Backup, error) {
 	return b, b.checkSnapshotDigest(snapshot.sha256)
 }
 
-// find reads the manifest of the archive at path, or of the archive next to the snapshot at path.
-func find(path string) (*Backup, error) {
+// Find reads the manifest of the archive at path, or of the archive next to the snapshot at path. It checks
+// nothing else, and leaves the manifest of a plain snapshot empty.
+func Find(path string) (*Backup, error) {
 	if strings.HasSuffix(path, archiveSuffix) {
 		return openArchive(path)
 	}
@@ -268,6 +268,3 @@ func (b *Backup) OtherMachines() (paths []string, err error) {
 	}
 	return paths, err
 }
-
-// Age returns how long ago the backup was saved. It returns false for a snapshot that does not tell.
-func (m Manifest) Age(now time.Time) (time.Duration, bool) { return now.Sub(m.Time), !m.Time.IsZero() }

@@ -15,17 +15,21 @@ const ServerConfigFile = "/etc/openbao/openbao.hcl"
 
 // ServerConfig holds the settings of OpenBao's configuration that a backup and a restore need.
 type ServerConfig struct {
-	ClusterAddress string
-	DataDir        string // empty without Raft storage
-	NodeID         string
-	TLSFiles       []string
-	AuditDirs      []string
+	APIAddress, ClusterAddress string
+	DataDir                    string // empty without Raft storage
+	NodeID                     string
+	Listener                   Listener // the first listener with a certificate
+	TLSFiles                   []string
+	AuditDirs                  []string
 }
+
+// A Listener is one of OpenBao's TCP listeners.
+type Listener struct{ Address, CertificateFile string }
 
 // hasOpenBao reports whether the machine has OpenBao's data. The configuration alone does not show that,
 // because the package that provides the bao command installs one.
 func (m Machine) hasOpenBao() bool {
-	text, err := readOptional(m.path(ServerConfigFile))
+	text, err := readOptional(m.Path(ServerConfigFile))
 	if err != nil {
 		return true // the job reports the error
 	}
@@ -33,7 +37,7 @@ func (m Machine) hasOpenBao() bool {
 	if err != nil {
 		return true
 	}
-	return config.DataDir != "" && exists(m.path(config.DataDir+"/raft"))
+	return config.DataDir != "" && exists(m.Path(config.DataDir+"/raft"))
 }
 
 // ParseServerConfig parses the content of [ServerConfigFile].
@@ -42,12 +46,16 @@ func ParseServerConfig(text []byte) (config ServerConfig, err error) {
 	if err != nil {
 		return config, fmt.Errorf("%s: %w", ServerConfigFile, err)
 	}
+	config.APIAddress = setting(file.Node, "api_addr")
 	config.ClusterAddress = setting(file.Node, "cluster_addr")
 	for _, raft := range blocks(file.Node, "storage", "raft") {
 		config.DataDir = setting(raft, "path")
 		config.NodeID = setting(raft, "node_id")
 	}
 	for _, listener := range blocks(file.Node, "listener", "tcp") {
+		if config.Listener.CertificateFile == "" {
+			config.Listener = Listener{Address: setting(listener, "address"), CertificateFile: setting(listener, "tls_cert_file")}
+		}
 		for _, key := range []string{"tls_cert_file", "tls_key_file", "tls_client_ca_file"} {
 			if path := setting(listener, key); path != "" {
 				config.TLSFiles = append(config.TLSFiles, path)

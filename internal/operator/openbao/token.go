@@ -26,6 +26,9 @@ const (
 
 var errNoToken = errors.New("no token for OpenBao")
 
+// LacksToken reports whether err means that the operator has set OpenBao's address, but is not logged in.
+func LacksToken(err error) bool { return errors.Is(err, errNoToken) && !isAddressUnset() }
+
 // savedToken returns the token that "bao login" saved. It runs the token helper if ~/.bao
 // configures one, and reads the token file otherwise.
 func savedToken(ctx context.Context, address string) (string, error) {

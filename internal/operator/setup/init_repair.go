@@ -119,6 +119,9 @@ func (i *initializer) removeCatalogEntry(description string, p plugin) {
 // the setup. A node without the plugin reports the auth method as empty, so a plan made now would
 // overwrite existing settings. The final step plans the rest and stores it in [plan.Plan.FollowUp].
 func (i *initializer) deferRemainingSteps() {
+	if i.isPluginOnly {
+		return
+	}
 	i.HasDeferredSteps = true
 	i.Add("check that the rest of the setup is complete").Action = func(bao *openbao.Client) error {
 		followUp, _ := Init(bao, i.opts)

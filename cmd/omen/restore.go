@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/restore"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// restoreCommand groups the steps of "omen-setup restore". They print NAME=VALUE lines for that program, and
+// everything for the operator on standard error.
+type restoreCommand struct {
+	Check   restoreCheckCommand   `cmd:"" help:"Print what the backup has, or refuse it."`
+	Begin   restoreBeginCommand   `cmd:"" help:"Restore everything except Keylime's servers."`
+	Keylime restoreKeylimeCommand `cmd:"" help:"Restore the settings and databases of Keylime's stopped servers."`
+	Finish  restoreFinishCommand  `cmd:"" help:"Print the summary."`
+}
+
+type restoreArgs struct {
+	Path     string `arg:"" placeholder:"FILE" help:"A file of the backup."`
+	Rehearse bool   `help:"Stop before the confirmation."`
+}
+
+func (a restoreArgs) open(s *session) (r *restore.Restore, err error) {
+	r = &restore.Restore{
+		IsRehearsal:   a.Rehearse,
+		ServerProgram: "bao",
+		ServerUser:    "openbao",
+		StartServer:   restore.StartService,
+		ConnectToLive: func() *openbao.Client { return openbao.ConnectAnonymously(s.ctx) },
+	}
+	if r.Machine, err = thisMachine(); err != nil {
+		return nil, err
+	}
+	r.Backup, err = backup.Open(a.Path)
+	return r, err
+}
+
+type restoreCheckCommand struct {
+	restoreArgs `embed:""`
+}
+
+// Run prints the facts.
+func (c *restoreCheckCommand) Run(s *session) error {
+	r, err := c.open(s)
+	if err != nil {
+		return err
+	}
+	facts, err := r.Check()
+	if err != nil {
+		return err
+	}
+	printRestoreFacts(s.stdout, facts)
+	return nil
+}
+
+func printRestoreFacts(w io.Writer, facts restore.Facts) {
+	termsafe.Fprintf(w, "is_plain=%t\nhas_openbao=%t\nhas_begun=%t\ntag=%s\n", facts.IsPlainSnapshot, facts.HasOpenBao, facts.HasBegun, facts.KeylimeTag)
+}
+
+type restoreBeginCommand struct {
+	restoreArgs `embed:""`
+	TokenFile   string `required:"" placeholder:"FILE" help:"Store the operator's token here."`
+	Yes         bool   `help:"Do not ask for confirmation."`
+}
+
+// Run prints the facts again, which are now verified, and how to reach OpenBao.
+func (c *restoreBeginCommand) Run(s *session) error {
+	r, err := c.open(s)
+	if err != nil {
+		return err
+	}
+	r.TokenFile = c.TokenFile
+	r.Operator = newTerminalOperator(s, c.Yes)
+	endpoint, err := r.Begin(s.ctx)
+	if err != nil || c.Rehearse {
+		return err
+	}
+	facts, err := r.Check()
+	if err != nil {
+		return err
+	}
+	printRestoreFacts(s.stdout, facts)
+	termsafe.Fprintf(s.stdout, "server_name=%s\nport=%s\nca_file=%s\n", endpoint.ServerName, endpoint.Port, endpoint.CAFile)
+	return nil
+}
+
+type restoreKeylimeCommand struct{}
+
+// Run puts Keylime's files in place.
+func (*restoreKeylimeCommand) Run(s *session) error {
+	return restore.PlaceKeylime(s.ctx, backup.Machine{})
+}
+
+type restoreFinishCommand struct{}
+
+// Run ends the restore.
+func (*restoreFinishCommand) Run(s *session) error {
+	return restore.Finish(backup.Machine{}, openbao.Connect(s.ctx), newTerminalOperator(s, false))
+}
+
+// terminalOperator implements [restore.Operator]. Without a terminal, it reads one answer per line.
+type terminalOperator struct {
+	*session
+	lines *bufio.Scanner
+	yes   bool
+}
+
+func newTerminalOperator(s *session, yes bool) *terminalOperator {
+	o := &terminalOperator{session: s, lines: bufio.NewScanner(s.stdin), yes: yes}
+	o.lines.Buffer(nil, maxInputLineLength)
+	return o
+}
+
+// Say prints one line.
+func (o *terminalOperator) Say(format string, args ...any) {
+	termsafe.Fprintf(o.stderr, "%s\n", fmt.Sprintf(format, args...))
+}
+
+// Ask reads one line.
+func (o *terminalOperator) Ask(question string) (string, error) {
+	termsafe.Fprintf(o.stderr, "%s: ", question)
+	line, err := scanLine(o.ctx, o.lines)
+	if !o.isInteractive() {
+		termsafe.Fprintf(o.stderr, "\n")
+	}
+	return strings.TrimSpace(line), err
+}
+
+// AskSecret reads one line without showing it.
+func (o *terminalOperator) AskSecret(question string) (string, error) {
+	if o.isInteractive() {
+		restoreEcho, err := disableEcho(int(o.stdin.(*os.File).Fd()))
+		if err != nil {
+			return "", err
+		}
+		defer restoreEcho()
+		defer termsafe.Fprintf(o.stderr, "\n")
+	}
+	secret, err := o.Ask(question + " (will be hidden)")
+	if secret == "" {
+		return "", cmp.Or(err, errors.New("the answer is empty"))
+	}
+	return secret, nil
+}
+
+// Confirm asks a question that needs a yes.
+func (o *terminalOperator) Confirm(question string) error { return o.confirm(o.yes, question) }

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package restore
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+
+	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// An Endpoint tells how to reach the restored OpenBao on 127.0.0.1. The site's name for it may still lead to
+// the old server.
+type Endpoint struct {
+	ServerName, Port string
+	CAFile           string // the listener's own certificate
+}
+
+func (e Endpoint) address() string { return "https://" + e.ServerName + ":" + e.Port }
+
+const listenerHint = "the first listener in " + backup.ServerConfigFile + " must accept connections to 127.0.0.1, with a certificate that is still valid. " +
+	"After you have corrected it and restarted openbao.service, run the same command again"
+
+func (r *Restore) findEndpoint() (Endpoint, error) {
+	config, err := r.readServerConfig()
+	if err != nil {
+		return Endpoint{}, err
+	}
+	endpoint := Endpoint{Port: "8200", CAFile: r.Path(config.Listener.CertificateFile)}
+	if _, port, found := strings.CutLast(config.Listener.Address, ":"); found {
+		endpoint.Port = port
+	}
+	leaf, err := readLeaf(endpoint.CAFile)
+	if err != nil {
+		return endpoint, errhint.Errorf(listenerHint, "read the listener's certificate: %w", err)
+	}
+	switch api, err := url.Parse(config.APIAddress); {
+	case err == nil && leaf.VerifyHostname(api.Hostname()) == nil:
+		endpoint.ServerName = api.Hostname()
+	case len(leaf.DNSNames) > 0:
+		endpoint.ServerName = strings.Replace(leaf.DNSNames[0], "*", "openbao", 1)
+	default:
+		return endpoint, errhint.Errorf(listenerHint, "%s has no DNS name", endpoint.CAFile)
+	}
+	return endpoint, nil
+}
+
+func readLeaf(path string) (*x509.Certificate, error) {
+	rest, err := safefs.ReadFile(path, 1<<20)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		var block *pem.Block
+		if block, rest = pem.Decode(rest); block == nil {
+			return nil, fmt.Errorf("%s has no certificate", path)
+		}
+		if block.Type == "CERTIFICATE" { // the file may have the key too
+			return x509.ParseCertificate(block.Bytes)
+		}
+	}
+}
+
+// awaitListener fails at once for a certificate that is not valid, which no wait would change.
+func awaitListener(bao *openbao.Client) error {
+	var invalid error
+	err := await(bao, "respond on loopback", func(bao *openbao.Client) bool {
+		responds := bao.SealStatus().Seal != ""
+		if errors.As(bao.Err(), new(*tls.CertificateVerificationError)) {
+			invalid = bao.Err()
+		}
+		return responds || invalid != nil
+	})
+	if err = errors.Join(err, invalid); err != nil {
+		return errhint.Errorf(listenerHint, "%w", err)
+	}
+	return nil
+}

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package restore
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+
+	"funlab.casa/omen/internal/operator/backup"
+)
+
+// savedDataDir gets the databases of Keylime servers that omen-setup cannot install.
+const savedDataDir = "/var/lib/keylime-from-backup"
+
+// restartIMALogs makes the verifier ask each host for its whole IMA log. It would otherwise continue at the
+// backup's position, in the log of a boot that may have ended. Recorded failures are in other columns.
+const restartIMALogs = "UPDATE verifiermain SET boottime = 0, next_ima_ml_entry = 0, pcr10 = NULL"
+
+// PlaceKeylime restores the settings and databases of Keylime's servers, which must be stopped. It does nothing
+// the second time.
+func PlaceKeylime(ctx context.Context, m backup.Machine) error {
+	p, err := requireProgress(m)
+	if err != nil || p.HasKeylime || p.Manifest.Keylime == nil {
+		return err
+	}
+	if err := placeGroup(m, backup.KeylimeSettings, m.Path("/")); err != nil {
+		return err
+	}
+	dir := m.Path(savedDataDir)
+	if p.Manifest.KeylimeTag() == "" {
+		p.note("Keylime's servers did not run under Podman, so install them as before. Their databases are in %s.", savedDataDir)
+	} else if dir, err = m.KeylimeDataDir(ctx); err != nil {
+		return err
+	}
+	if err := placeDatabases(ctx, m, dir); err != nil {
+		return err
+	}
+	p.HasKeylime = true
+	return p.save(m)
+}
+
+func placeDatabases(ctx context.Context, m backup.Machine, dir string) error {
+	// SQLite would apply the journal of the new servers' empty database to the restored one.
+	journals, _ := filepath.Glob(filepath.Join(dir, "*.sqlite-*")) // the pattern is valid
+	for _, journal := range journals {
+		if err := os.Remove(journal); err != nil {
+			return err
+		}
+	}
+	if err := placeGroup(m, backup.KeylimeData, dir); err != nil {
+		return err
+	}
+	verifier := filepath.Join(dir, backup.VerifierDatabase)
+	if _, err := os.Stat(verifier); os.IsNotExist(err) {
+		return nil
+	}
+	return backup.RunSQL(ctx, verifier, restartIMALogs)
+}
