@@ -62,7 +62,7 @@ func (i *Installer) SurveyAgent(ctx context.Context, items []Item) (*AgentSurvey
 
 // ReregisterHint is the hint for a Keylime agent whose keys differ from those that the registrar
 // has stored.
-const ReregisterHint = `the registrar accepts only the key that it has stored for a UUID. See "The registrar refuses a Keylime agent with 403" in /usr/share/doc/omen/docs/reference/keylime.md`
+const ReregisterHint = `the registrar accepts only the key that it has stored for a UUID. See "The registrar refuses a Keylime agent with 403" in the manual (reference/keylime.md)`
 
 var errRegistrationRejected = errors.New("the registrar has a different key for this agent's UUID (403), so agent_data.json was lost, the TPM was cleared, or two hosts share the UUID")
 

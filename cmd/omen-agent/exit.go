@@ -128,12 +128,12 @@ func verificationHint(rule issuer.Rule, joined bool) string {
 	case issuer.RuleAnchor, issuer.RuleChain:
 		return "copy the root certificate of the PKI mount to the anchor file in agent.toml, over a trusted channel"
 	case issuer.RuleIssuerExpired:
-		return `check this host's clock. If it is right, a CA of the PKI mount has expired: see "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`
+		return `check this host's clock. If it is right, a CA of the PKI mount has expired: see "The CA cannot issue certificates" in the manual (troubleshooting.md)`
 	case issuer.RuleValidity:
 		return "check that the clocks of this host and OpenBao agree, and compare the PKI role's ttl and not_before_duration with the ttl in agent.toml"
 	case issuer.RuleUsage:
 		return "correct the PKI role or the [[certificate]] table in agent.toml so that they match. If they do, a CA of the PKI mount may exclude this usage: " +
-			`see "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`
+			`see "The CA cannot issue certificates" in the manual (troubleshooting.md)`
 	default:
 		return "correct the PKI role or the [[certificate]] table in agent.toml so that they match"
 	}

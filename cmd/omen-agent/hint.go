@@ -70,15 +70,15 @@ const replacedTPMHint = "If this is a known host with a new TPM or motherboard, 
 // a rejection, but does not send them to the host.
 var ruleHints = map[attest.Rule]string{
 	attest.RuleHostUnknown: "ask an operator to add this host to fleet.toml with tpm = \"<TPM ID>\", and to run \"omen apply\". " + replacedTPMHint +
-		`. Without fleet.toml, see "Enrol a host by its TPM ID" in /usr/share/doc/omen/docs/plugin/auth-method.md. If the role ` +
+		`. Without fleet.toml, see "Enrol a host by its TPM ID" in the manual (plugin/auth-method.md). If the role ` +
 		"accepts tickets, you can instead ask the operator for one and use --ticket-file",
 	attest.RulePending: "ask an operator to run \"omen approve <host>\" and enter the code <code>. " + replacedTPMHint +
-		`. Without fleet.toml, see "Approve a waiting host" in /usr/share/doc/omen/docs/plugin/auth-method.md`,
+		`. Without fleet.toml, see "Approve a waiting host" in the manual (plugin/auth-method.md)`,
 	attest.RuleUnattested: agent.RestrictionHint,
 	attest.RuleLoginKey: `only root can log in as this host. ` +
-		`If the host has lost its login key, see "Repair a lost login key" in /usr/share/doc/omen/docs/secrets.md`,
+		`If the host has lost its login key, see "Repair a lost login key" in the manual (secrets.md)`,
 	attest.RuleHostDisabled: `this host is disabled or quarantined, or its TPM (<TPM ID>) is banned. An operator can see when and why with "omen host <host>". ` +
-		`See "Revoke, repair or remove a host" in /usr/share/doc/omen/docs/manage-hosts.md`,
+		`See "Revoke, repair or remove a host" in the manual (manage-hosts.md)`,
 	attest.RuleTicket: "ask the operator for a new ticket. This one has expired, is not for this TPM (<TPM ID>) and role, or was used by another TPM. If you do not know that" +
 		" TPM, tell the operator",
 	attest.RuleNameTaken: "the host name of this ticket is already in use; ask the operator for a ticket with another name",
@@ -90,7 +90,7 @@ var ruleHints = map[attest.Rule]string{
 		" To see the reason, an operator can run \"omen host <host>\" or: bao read auth/tpm/verdict/<host>",
 	attest.RuleEventLogNeeded: "OpenBao keeps requesting the event log. See OpenBao's log for the reason",
 	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. A repaired motherboard can also cause that. " +
-		`See "Revert a VM snapshot, clone a VM or clear a TPM" in /usr/share/doc/omen/docs/manage-hosts.md`,
+		`See "Revert a VM snapshot, clone a VM or clear a TPM" in the manual (manage-hosts.md)`,
 	attest.RuleKey: "the role requires keys that stay inside the TPM (require_resident). Set key = \"tpm\" for every certificate of this host." +
 		" The services must support such keys: \"omen-agent status --output json\" lists those that do not under cannot_use_tpm_keys",
 	attest.RuleRole:     "check role in agent.toml. The role does not exist, or the host's record in OpenBao does not list it in roles",
@@ -98,7 +98,7 @@ var ruleHints = map[attest.Rule]string{
 	attest.RuleEKCertificate: "OpenBao does not trust this TPM's endorsement key (EK), or the role does not accept its class. OpenBao's log says which." +
 		" For a virtual machine, run \"omen init --virtual-roots FILE\" with the hypervisor's CAs, which also adds virtual to the role's ek_classes." +
 		" If the log names a missing CA, add it to ek_intermediates in auth/tpm/config (\"omen-agent identity --output json\" shows the EK certificate)." +
-		` If the log names an expiry, see "An EK certificate has expired" in /usr/share/doc/omen/docs/plugin/ek-certificates.md.` +
+		` If the log names an expiry, see "An EK certificate has expired" in the manual (plugin/ek-certificates.md).` +
 		" If the TPM has no EK certificate, \"omen apply <host>\" downloads one from AMD or Intel. To admit the TPM without one," +
 		" set tpm = \"uncertified:<TPM ID>\" in fleet.toml",
 	attest.RuleEKWeak:    "OpenBao does not accept this type of endorsement key. Select another type with ek in [tpm]",

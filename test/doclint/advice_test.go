@@ -184,12 +184,18 @@ func TestScanFindsEachFormOfCommand(t *testing.T) {
 	}
 }
 
+// hostCodePattern matches the places whose messages omen-agent can print.
+var hostCodePattern = regexp.MustCompile(`(^|\./)(cmd/omen-agent|install|internal/(host|install|keylime|shared|signedboot|system))/`)
+
 func TestHintsNameExistingSections(t *testing.T) {
 	checked := 0
 	for place, texts := range productTexts(t) {
 		text := strings.Join(texts, "\n")
-		if strings.Contains(text, `" in the manual`) {
+		if strings.Count(text, `" in the manual`) != strings.Count(text, `" in the manual (`) {
 			t.Errorf("%s names a section without its page", place)
+		}
+		if hostCodePattern.MatchString(place) && strings.Contains(text, `" in /usr/share/doc/`) {
+			t.Errorf("%s names a path that hosts lack", place)
 		}
 		for _, reference := range mdtest.FindReferences(text) {
 			checked++

@@ -97,7 +97,7 @@ func (s *State) raiseAlarms() {
 		s.raise(AlarmClock, alarm.Warning, "", s.Clock.String())
 	}
 	for _, path := range slices.Sorted(maps.Keys(s.ExpiredCRLs)) {
-		s.raise(AlarmCRL, alarm.Info, "", fmt.Sprintf("the revocation list of %s expired %s ago, so clients that check it refuse every certificate. See \"Settings for each PKI mount\" in /usr/share/doc/omen/docs/plugin/pki-roles.md",
+		s.raise(AlarmCRL, alarm.Info, "", fmt.Sprintf("the revocation list of %s expired %s ago, so clients that check it refuse every certificate. See \"Settings for each PKI mount\" in the manual (plugin/pki-roles.md)",
 			path, alarm.FormatDuration(s.Time.Sub(s.ExpiredCRLs[path]))))
 	}
 	if len(s.EntityPolicies) > 0 {

@@ -54,7 +54,7 @@ func TestRaiseAlarms(t *testing.T) {
 			[]Alarm{{AlarmEntityPolicies, alarm.Warning, "", "this host gets extra policies from its identity entity in OpenBao: admin, omen-host-web"}}},
 		{"an old revocation list", func(s *Status) { s.ExpiredCRLs = map[string]time.Time{"pki_int": now.Add(-80 * time.Hour)} },
 			[]Alarm{{AlarmCRL, alarm.Info, "", "the revocation list of pki_int expired 3d ago, so clients that check it refuse every certificate. " +
-				`See "Settings for each PKI mount" in /usr/share/doc/omen/docs/plugin/pki-roles.md`}}},
+				`See "Settings for each PKI mount" in the manual (plugin/pki-roles.md)`}}},
 		{"a CA near expiry, named once", func(s *Status) {
 			ca := trust.Authority{Name: "Old CA", NotBefore: now.AddDate(-9, 0, 0), NotAfter: now.AddDate(0, 0, 42)}
 			s.Authorities = map[string][]trust.Authority{"verifier": {ca, ca, {NotBefore: now, NotAfter: now.AddDate(5, 0, 0)}}, "gone": {{Name: "Older CA"}}}

@@ -25,7 +25,7 @@ func (s *State) assessNotes(f *facts) {
 	for _, secret := range s.Secrets {
 		if secret.DroppedKeys != "" {
 			s.note(alarm.NoteDroppedKey, "secret "+secret.Name+": its latest value no longer has "+secret.DroppedKeys+
-				`. If the service needs that, see "Restore an earlier value" in /usr/share/doc/omen/docs/secrets.md. `+
+				`. If the service needs that, see "Restore an earlier value" in the manual (secrets.md). `+
 				"This note ends with the secret's next change, or the next boot")
 		}
 	}

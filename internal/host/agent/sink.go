@@ -79,7 +79,7 @@ func (a *Agent) FillSink(ctx context.Context, sink config.Sink) (token *SinkToke
 func (a *Agent) writeToken(session *bao.Session, sink config.Sink) error {
 	if slices.Contains(session.Policies, attest.HostPolicy(session.Host)) {
 		return errhint.Errorf("a token for other programs must not be able to request this host's certificates. "+
-			`The sink needs a role of its own: see "Roles for token sinks" in /usr/share/doc/omen/docs/plugin/auth-method.md`,
+			`The sink needs a role of its own: see "Roles for token sinks" in the manual (plugin/auth-method.md)`,
 			"tokens of role %s have the policy %s", sink.Role, attest.HostPolicy(session.Host))
 	}
 	owner := account.Account{UID: os.Geteuid(), GID: os.Getegid()}

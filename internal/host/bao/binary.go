@@ -49,7 +49,7 @@ func checkNoReplacementChars(data map[string]any) error {
 }
 
 func binaryValueHint(name string) string {
-	return "a binary value must be in base64, under the key " + name + base64Suffix + " instead of " + name + `. See "Store a binary file" in /usr/share/doc/omen/docs/secrets.md`
+	return "a binary value must be in base64, under the key " + name + base64Suffix + " instead of " + name + `. See "Store a binary file" in the manual (secrets.md)`
 }
 
 // Encode returns the values in a format that can be stored as JSON and passed back to [NewValues].

@@ -81,7 +81,7 @@ func checkCRLs(ctx context.Context, env *checkEnv) []Result {
 		case err != nil:
 			return env.errorResultFor(path, err)
 		case remaining <= 0:
-			return warningResult(path, `OpenBao renews the list only with auto_rebuild. See "Settings for each PKI mount" in /usr/share/doc/omen/docs/plugin/pki-roles.md`, "the revocation list expired %s ago", alarm.FormatDuration(-remaining))
+			return warningResult(path, `OpenBao renews the list only with auto_rebuild. See "Settings for each PKI mount" in the manual (plugin/pki-roles.md)`, "the revocation list expired %s ago", alarm.FormatDuration(-remaining))
 		}
 		return okResult(path, "valid until %s", termsafe.Time(nextUpdate))
 	})

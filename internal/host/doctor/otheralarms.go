@@ -14,7 +14,7 @@ func otherAlarmsChecks() []Check {
 	return []Check{{
 		Name: "other-alarms", Area: AreaService, needsRoot: true, dependsOn: []string{"configuration"}, run: checkOtherAlarms,
 		Description: "`omen-agent status` has no alarm that the other checks have not shown.",
-		Hint:        `see "Alarms" in /usr/share/doc/omen/docs/reference/metrics.md`,
+		Hint:        `see "Alarms" in the manual (reference/metrics.md)`,
 	}}
 }
 

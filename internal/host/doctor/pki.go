@@ -37,17 +37,17 @@ func pkiChecks() []Check {
 		{
 			Name: "pki-client-auth", Area: AreaIssuing, dependsOn: []string{"login"}, run: checkPKIClientAuth,
 			Description: "Unless one is configured, this host cannot get a client certificate that Keylime would accept as an administrator.",
-			Hint:        `Keylime must trust a CA that signs only its administrators' certificates. See "A separate CA for Keylime's clients" in /usr/share/doc/omen/docs/plugin/pki-roles.md`,
+			Hint:        `Keylime must trust a CA that signs only its administrators' certificates. See "A separate CA for Keylime's clients" in the manual (plugin/pki-roles.md)`,
 		},
 		{
 			Name: "pki-anchor", Area: AreaIssuing, run: checkAnchorFiles,
 			Description: "The root CAs in the anchor files are valid, and will not expire in the coming weeks.",
-			Hint:        `renewals stop when the root expires. See "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`,
+			Hint:        `renewals stop when the root expires. See "The CA cannot issue certificates" in the manual (troubleshooting.md)`,
 		},
 		{
 			Name: "pki-ca", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCAs,
 			Description: "The CAs that issue this host's certificates will stay valid for weeks longer than a new certificate.",
-			Hint:        `OpenBao refuses or shortens certificates that would outlive the CA. See "The CA cannot issue certificates" in /usr/share/doc/omen/docs/troubleshooting.md`,
+			Hint:        `OpenBao refuses or shortens certificates that would outlive the CA. See "The CA cannot issue certificates" in the manual (troubleshooting.md)`,
 		},
 		{
 			Name: "pki-crl", Area: AreaIssuing, dependsOn: []string{"openbao-tls"}, run: checkCRLs,

@@ -114,7 +114,7 @@ func describeFailure(err error) error {
 	if !errors.Is(err, host.ErrStorage) && !errors.Is(err, host.ErrState) {
 		return err
 	}
-	const hint = `nothing was changed, and the TPM's own keys are not affected. See "Report your result" in /usr/share/doc/omen/docs/tpms.md`
+	const hint = `nothing was changed, and the TPM's own keys are not affected. See "Report your result" in the manual (tpms.md)`
 	const rejected = "the TPM rejected a key that it has just created"
 	message := strings.NewReplacer(host.ErrStorage.Error(), rejected, host.ErrState.Error(), rejected).Replace(err.Error())
 	return errhint.Errorf(hint, "%s", message)

@@ -38,7 +38,7 @@ func keyChecks() []Check {
 		{
 			Name: operationsCheck, Area: AreaTPM, onlyIfNamed: true, run: checkOperations,
 			Description: "The TPM can log in, sign, seal and unseal. The check needs no OpenBao and changes nothing. It can take two minutes, so it runs only if `--check` names it.",
-			Hint:        `omen-agent needs this step to work. See "Test the TPM without a server" in /usr/share/doc/omen/docs/tpms.md`,
+			Hint:        `omen-agent needs this step to work. See "Test the TPM without a server" in the manual (tpms.md)`,
 		},
 		{
 			Name: "tpm-attestation-key", Area: AreaTPM, dependsOn: needs, run: checkAttestationKey,

@@ -208,7 +208,7 @@ func (j *Join) missingServiceHint(err error) string {
 func missingProgramHint(profile keylime.Profile) string {
 	hint := "install " + profile.Program + " on this host, because Omen does not install Keylime. Then try again"
 	if profile.Name == keylime.Verifier || profile.Name == keylime.Registrar {
-		hint += `. If the server runs in a container, it needs a unit. See "Run Keylime's servers in containers" in /usr/share/doc/omen/docs/keylime-containers.md`
+		hint += `. If the server runs in a container, it needs a unit. See "Run Keylime's servers in containers" in the manual (keylime-containers.md)`
 	}
 	return hint
 }

@@ -57,7 +57,7 @@ func (e *ManualConfigError) Hint() string {
 	if e.HasJoined {
 		return "undo the hand edits to OpenBao's addresses, role, mounts and CA files in agent.toml. To see them as a diff, run the join command on the host"
 	}
-	return `this host was set up by hand. See "If agent.toml already exists" in /usr/share/doc/omen/docs/reference/agent-toml.md`
+	return `this host was set up by hand. See "If agent.toml already exists" in the manual (reference/agent-toml.md)`
 }
 
 // makePlan fetches and validates the join document, and computes the new agent.toml. It writes
@@ -109,7 +109,7 @@ func (j *Join) checkTrustArgument(d *joindoc.Document) error {
 	if !slices.Contains(j.Command.Extras, program.Extra{Kind: program.Trust}) || slices.ContainsFunc(d.PKI.Roots(), issuer.HasDNSConstraints) {
 		return nil
 	}
-	return errhint.Errorf(`see "Limit the root to your domains" in /usr/share/doc/omen/docs/cas.md. To accept the risk, pass `+program.TrustAnyName+" in place of "+program.Trust,
+	return errhint.Errorf(`see "Limit the root to your domains" in the manual (cas.md). To accept the risk, pass `+program.TrustAnyName+" in place of "+program.Trust,
 		"trust: the root CA of this fleet can sign for any name, and %s", program.AnyNameWarning)
 }
 

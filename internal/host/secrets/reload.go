@@ -118,7 +118,7 @@ func (m *Manager) reloadIfPending(ctx context.Context, secret *config.Secret, sv
 		err = m.runServiceActionOnce(ctx, secret, svc, p, reloads)
 	}
 	if err != nil && p.DroppedKeys != "" {
-		return errhint.Errorf(`the service may need the dropped keys. See "Restore an earlier value" in /usr/share/doc/omen/docs/secrets.md`,
+		return errhint.Errorf(`the service may need the dropped keys. See "Restore an earlier value" in the manual (secrets.md)`,
 			"the new value no longer has %s: %w", p.DroppedKeys, err)
 	}
 	if err != nil {

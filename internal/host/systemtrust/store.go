@@ -107,7 +107,7 @@ func (s *Store) eligibleRoots(profile string) ([]*x509.Certificate, error) {
 		roots = slices.DeleteFunc(roots, func(root *x509.Certificate) bool { return !issuer.HasDNSConstraints(root) })
 	}
 	if len(roots) == 0 {
-		return nil, errhint.Errorf(`see "Limit the root to your domains" in /usr/share/doc/omen/docs/cas.md. To accept the risk, use `+program.TrustAnyName+" in place of "+program.Trust,
+		return nil, errhint.Errorf(`see "Limit the root to your domains" in the manual (cas.md). To accept the risk, use `+program.TrustAnyName+" in place of "+program.Trust,
 			"the root %q can sign for any name, so it is not added to the system trust store: %s", name, program.AnyNameWarning)
 	}
 	return roots, nil
@@ -178,7 +178,7 @@ func (s *Store) CheckEmpty() error {
 		return err
 	}
 	if len(s.installedRoots())+len(rec.Changed) > 0 {
-		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in /usr/share/doc/omen/docs/manage-hosts.md`, "the system trust store still has roots that omen-agent added")
+		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in the manual (manage-hosts.md)`, "the system trust store still has roots that omen-agent added")
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // PinsHint applies if a Keylime agent's settings are not pinned.
-const PinsHint = `see "Pin the Keylime agent's settings" in /usr/share/doc/omen/docs/reference/keylime.md`
+const PinsHint = `see "Pin the Keylime agent's settings" in the manual (reference/keylime.md)`
 
 // configVariable names a file that replaces all of a Keylime agent's other settings.
 const configVariable = "KEYLIME_AGENT_CONFIG"

@@ -25,7 +25,7 @@ func CheckContainerFiles(root, project string) error {
 		err = checkDir(root, project)
 	}
 	if err != nil {
-		const hint = `see "Let only root change the files" in /usr/share/doc/omen/docs/keylime-containers.md`
+		const hint = `see "Let only root change the files" in the manual (keylime-containers.md)`
 		return errhint.Errorf(hint, "its container runs as root, but %w", err)
 	}
 	return nil

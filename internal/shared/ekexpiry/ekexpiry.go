@@ -17,7 +17,7 @@ import (
 
 // Hint is the hint for an ek-certificate refusal of a TPM whose chain has expired.
 const Hint = `OpenBao accepts an expired EK certificate or CA only if the chain leads to a trusted root of the class hardware. Other TPMs need a new certificate. ` +
-	`See "An EK certificate has expired" in /usr/share/doc/omen/docs/plugin/ek-certificates.md`
+	`See "An EK certificate has expired" in the manual (plugin/ek-certificates.md)`
 
 // ErrExpired is wrapped by the errors of [Check].
 var ErrExpired = errors.New("expired")

@@ -159,7 +159,7 @@ func (s *Process) portConflictError(p process) error {
 func containerHint(program string) string {
 	switch program {
 	case "keylime_verifier", "keylime_registrar":
-		return `stop the process. Alternatively, give the container a unit, and remove start. See "Run Keylime's servers in containers" in /usr/share/doc/omen/docs/keylime-containers.md`
+		return `stop the process. Alternatively, give the container a unit, and remove start. See "Run Keylime's servers in containers" in the manual (keylime-containers.md)`
 	case "keylime_agent", "keylime_push_model_agent":
 		return "run the Keylime agent on the host, because Omen cannot manage it in a container"
 	}

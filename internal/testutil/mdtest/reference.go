@@ -15,12 +15,13 @@ type Reference struct {
 	Page  string // relative to the module's root
 }
 
-var referencePattern = regexp.MustCompile(`"([^"]+)" in /usr/share/doc/omen/(docs/[a-z/-]+\.md)`)
+// referencePattern matches both forms: omen prints the page's path, but a host does not have the manual.
+var referencePattern = regexp.MustCompile(`"([^"]+)" in (?:/usr/share/doc/omen/docs/|the manual \()([a-z/-]+\.md)`)
 
 // FindReferences returns the sections that a message names.
 func FindReferences(message string) (references []Reference) {
 	for _, match := range referencePattern.FindAllStringSubmatch(message, -1) {
-		references = append(references, Reference{Title: match[1], Page: match[2]})
+		references = append(references, Reference{Title: match[1], Page: "docs/" + match[2]})
 	}
 	return references
 }
