@@ -31,7 +31,7 @@ type restoreArgs struct {
 	Rehearse bool   `help:"Stop before the confirmation."`
 }
 
-func (a restoreArgs) open(s *session) (r *restore.Restore, err error) {
+func (a restoreArgs) open(s *session, openBackup func(string) (*backup.Backup, error)) (r *restore.Restore, err error) {
 	r = &restore.Restore{
 		IsRehearsal:   a.Rehearse,
 		ServerProgram: "bao",
@@ -42,7 +42,7 @@ func (a restoreArgs) open(s *session) (r *restore.Restore, err error) {
 	if r.Machine, err = thisMachine(); err != nil {
 		return nil, err
 	}
-	r.Backup, err = backup.Open(a.Path)
+	r.Backup, err = openBackup(a.Path)
 	return r, err
 }
 
@@ -52,7 +52,7 @@ type restoreCheckCommand struct {
 
 // Run prints the facts.
 func (c *restoreCheckCommand) Run(s *session) error {
-	r, err := c.open(s)
+	r, err := c.open(s, backup.Open)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ type restoreBeginCommand struct {
 
 // Run prints the facts again, which are now verified, and how to reach OpenBao.
 func (c *restoreBeginCommand) Run(s *session) error {
-	r, err := c.open(s)
+	r, err := c.open(s, reopenBackup)
 	if err != nil {
 		return err
 	}
@@ -93,6 +93,16 @@ func (c *restoreBeginCommand) Run(s *session) error {
 	printRestoreFacts(s.stdout, facts)
 	termsafe.Fprintf(s.stdout, "server_name=%s\nport=%s\nca_file=%s\n", endpoint.ServerName, endpoint.Port, endpoint.CAFile)
 	return nil
+}
+
+// reopenBackup does not read an archive's files once more. The step "check" has done that, and the restore
+// compares their checksums again while it uses them.
+func reopenBackup(path string) (*backup.Backup, error) {
+	b, err := backup.Find(path)
+	if err == nil && b.ArchivePath == "" {
+		return backup.Open(path)
+	}
+	return b, err
 }
 
 type restoreKeylimeCommand struct{}

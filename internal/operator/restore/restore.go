@@ -115,11 +115,11 @@ func (r *Restore) openSnapshot(ctx context.Context) error {
 		return err
 	}
 	defer server.stop()
-	if err := r.loadSnapshot(ctx, server); err != nil {
+	empty, err := server.startEmpty(ctx)
+	if err != nil {
 		return err
 	}
-	server.stop() // a new process reads the number of unseal keys from the snapshot
-	if _, err := run(ctx, "cp", "--archive", "--reflink=auto", server.dataDir(), r.Path(loadedData)); err != nil {
+	if err := r.loadSnapshot(ctx, server, empty); err != nil {
 		return err
 	}
 	bao, err := server.start(ctx)
@@ -141,22 +141,18 @@ func (r *Restore) openSnapshot(ctx context.Context) error {
 	return r.decrypt(bao)
 }
 
-// loadSnapshot initializes the server, because only an unsealed OpenBao accepts a snapshot. The server then
-// seals itself, as the snapshot has other keys.
-func (r *Restore) loadSnapshot(ctx context.Context, server *stagingServer) error {
-	bao, err := server.start(ctx)
-	if err != nil {
+// loadSnapshot loads the snapshot into an empty server, stops that server, and copies its storage to loadedData.
+func (r *Restore) loadSnapshot(ctx context.Context, server *stagingServer, empty *openbao.Client) error {
+	if err := r.Backup.LoadSnapshot(empty); err != nil {
 		return err
 	}
-	key, token := bao.Initialize()
-	bao.Unseal(key)
-	if err := server.awaitActive(bao); err != nil {
-		return err
+	// The server seals itself, because the snapshot has other keys.
+	if err := await(empty, "load the snapshot", func(bao *openbao.Client) bool { return bao.SealStatus().Sealed }); err != nil {
+		return server.explain(err)
 	}
-	if err := r.Backup.LoadSnapshot(bao.WithToken(token)); err != nil {
-		return err
-	}
-	return server.explain(await(bao, "load the snapshot", func(bao *openbao.Client) bool { return bao.SealStatus().Sealed }))
+	server.stop()
+	_, err := run(ctx, "cp", "--archive", "--reflink=auto", server.dataDir(), r.Path(loadedData))
+	return err
 }
 
 // decrypt writes filesArchive, which is empty for a plain snapshot.

@@ -115,6 +115,18 @@ func (s *stagingServer) start(ctx context.Context) (*openbao.Client, error) {
 	return bao, s.explain(await(bao, "respond", func(bao *openbao.Client) bool { return bao.SealStatus().Seal != "" }))
 }
 
+// startEmpty starts, initializes and unseals the server, because only then does OpenBao accept a snapshot. The
+// client has the root token.
+func (s *stagingServer) startEmpty(ctx context.Context) (*openbao.Client, error) {
+	bao, err := s.start(ctx)
+	if err != nil {
+		return nil, err
+	}
+	key, token := bao.Initialize()
+	bao.Unseal(key)
+	return bao.WithToken(token), s.awaitActive(bao)
+}
+
 // stop ends the server. Its storage must not be in the middle of a write that the caller needs.
 func (s *stagingServer) stop() {
 	if s.process == nil {
