@@ -17,7 +17,7 @@ import (
 
 const (
 	packagedDataDir = "/opt/openbao/data"
-	manualPage      = "/usr/share/doc/omen/docs/outages.md"
+	byHandHint      = `see "Restore by hand" in /usr/share/doc/omen/docs/outages.md`
 )
 
 // Facts tell omen-setup which steps a restore has. Before [Restore.Begin] has succeeded, they are only what the
@@ -58,7 +58,7 @@ func (r *Restore) checkContinuation(unfinished *progress) error {
 func (r *Restore) checkBackupFits(facts Facts) error {
 	manifest := r.Backup.Manifest
 	if facts.HasOpenBao && !facts.IsPlainSnapshot && manifest.OpenBao.Seal != "shamir" {
-		return errhint.Errorf(`see "Restore by hand" in `+manualPage, "this OpenBao has no unseal keys, because it uses the seal %q", manifest.OpenBao.Seal)
+		return errhint.Errorf(byHandHint, "this OpenBao has no unseal keys, because it uses the seal %q", manifest.OpenBao.Seal)
 	}
 	if r.IsRehearsal && !facts.HasOpenBao {
 		return errhint.Errorf("put this file next to a backup of OpenBao's machine, and rehearse that backup",
@@ -118,7 +118,7 @@ func (r *Restore) checkEmpty(dataDir string) error {
 }
 
 func hasDataError(path string) error {
-	return errhint.Errorf(`restore on a new machine. For an OpenBao that still runs, see "Go back to a snapshot" in `+manualPage,
+	return errhint.Errorf(`restore on a new machine. For an OpenBao that still runs, see "Go back to a snapshot" in /usr/share/doc/omen/docs/outages.md`,
 		"this machine already has data: %s", path)
 }
 

@@ -132,7 +132,7 @@ func (r *Restore) checkDataDir() error {
 		return err
 	}
 	if config.DataDir == "" || config.ClusterAddress == "" {
-		return errhint.Errorf(`see "Restore by hand" in `+manualPage, "%s has no Raft storage, or no cluster_addr", backup.ServerConfigFile)
+		return errhint.Errorf(byHandHint, "%s has no Raft storage, or no cluster_addr", backup.ServerConfigFile)
 	}
 	return r.checkEmpty(config.DataDir)
 }

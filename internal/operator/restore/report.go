@@ -107,7 +107,7 @@ func undone(m backup.Manifest) (sentences []string) {
 	if m.OpenBao != nil {
 		sentences = append(sentences,
 			"The restore has undone OpenBao's later changes: new hosts, secrets and logins, quarantines, removals, revocations, policies and CA rotations. "+
-				`See "Repeat later changes" in `+manualPage,
+				`See "Repeat later changes" in /usr/share/doc/omen/docs/outages.md`,
 			`Auto-unseal is off, because it needs the old machine's TPM. To turn it on, run "omen auto-unseal".`)
 	}
 	if m.Keylime != nil {

@@ -179,7 +179,8 @@ func await(bao *openbao.Client, verb string, isReached func(*openbao.Client) boo
 		if err := bao.Err(); err != nil {
 			return err
 		}
-		return errors.Join(fmt.Errorf("OpenBao does not %s within %s", verb, serverTimeout), attempt.Err()) //nolint:staticcheck // OpenBao is a name
+		lastErr := attempt.Err()
+		return errors.Join(fmt.Errorf("OpenBao does not %s within %s", verb, serverTimeout), lastErr) //nolint:staticcheck // OpenBao is a name
 	}
 }
 
