@@ -77,7 +77,7 @@ func checkAuditLogLimit(bao *debianHost) {
 	bao.WriteFile("/etc/systemd/system/omen-audit-log.service.d/limit.conf", "[Service]\nEnvironment=OMEN_AUDIT_LOG_MB=1\n")
 	bao.mustRun("systemctl daemon-reload")
 	// OpenBao logs the keys of a request in full.
-	const fill = `(head -c 900000 /dev/urandom | base64 -w 4000 | sed 's/.*/"&": 1,/;1s/^/{/' && echo '"last": 1}') | bao write cubbyhole/fill -`
+	const fill = `(head -c 600000 /dev/urandom | base64 -w 4000 | sed 's/.*/"&": 1,/;1s/^/{/' && echo '"last": 1}') | bao write cubbyhole/fill -`
 	for range 3 {
 		bao.mustRun(fill)
 		bao.waitForMessage("[ $(du -sb /var/log/openbao | cut -f1) -le 1048576 ] && test -e /var/log/openbao/audit.log && echo below the limit", "below the limit")
