@@ -99,7 +99,7 @@ func (c *backupRunCommand) Run(s *session) (err error) {
 }
 
 type backupDecryptCommand struct {
-	Archive string `arg:"" type:"existingfile" placeholder:"FILE" help:"The .zip file of a backup."`
+	Archive string `arg:"" placeholder:"FILE" help:"The .zip file of a backup."`
 }
 
 // Help returns the long description for "omen backup decrypt --help".

@@ -64,9 +64,12 @@ func runAgainstHostileServer(t *testing.T, commands []string) {
 // TestHostileServerTestsCoverAllCommands checks that every command is listed in quickCommands or
 // slowCommands. "omen auto-unseal" is exempt, because it needs a TPM and systemd and has its own
 // tests. So is "omen runtime-policy", which needs a Keylime verifier, and "omen renew", which
-// sends no request to OpenBao.
+// sends no request to OpenBao. "omen backup" changes the machine's files, and prints only OpenBao's errors.
 func TestHostileServerTestsCoverAllCommands(t *testing.T) {
-	commands := slices.Concat(quickCommands, slowCommands, []string{"auto-unseal", "renew", "runtime-policy create", "runtime-policy add", "runtime-policy check"})
+	commands := slices.Concat(quickCommands, slowCommands, []string{
+		"auto-unseal", "renew", "backup setup", "backup run", "backup decrypt",
+		"runtime-policy create", "runtime-policy add", "runtime-policy check", "runtime-policy export", "runtime-policy import",
+	})
 	visitCommands(commandModel(t).Node, nil, func(path []string) {
 		if !slices.ContainsFunc(commands, func(line string) bool { return strings.HasPrefix(line+" ", strings.Join(path, " ")+" ") }) {
 			t.Errorf("omen %s is not tried", strings.Join(path, " "))

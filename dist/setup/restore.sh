@@ -150,7 +150,7 @@ restore_safeguards() {
 }
 
 print_next_steps() {
-	echo "Next, make the lost machine's DNS names lead to this machine, and put back root's SSH key and known_hosts, which no backup has."
+	echo "Next, make the lost machine's DNS names lead to this machine. No backup has SSH keys, so restore SSH access to and from it."
 	if is_fact is_plain; then
 		echo "If the lost machine ran Keylime's servers, install them with: omen-setup keylime-servers"
 		echo "If the listener has a new certificate, hosts refuse it until you have run \"omen init\" and \"omen apply\"."
