@@ -98,7 +98,8 @@ func runCommandLine(ctx context.Context, args []string, stdin io.Reader, stdout,
 func newParser(c *cli, stdout, stderr io.Writer) (*kong.Kong, error) {
 	return clidoc.New(c,
 		kong.Name("omen"),
-		kong.Description("Set up OpenBao and manage the hosts that get certificates from it with their TPM."),
+		kong.Description("Set up OpenBao and manage the hosts that get certificates from it with their TPM. "+
+			"To install OpenBao and Keylime, or to restore a lost machine, see omen-setup --help."),
 		kong.Writers(stdout, stderr),
 		kong.Bind(clidoc.ManPageInfoFunc(manPageInfo)),
 	)

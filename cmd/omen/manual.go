@@ -43,7 +43,7 @@ auto-unseal" stores anything on the local machine.`,
 			{Name: "/usr/share/omen/grafana/omen.json", Text: "A Grafana dashboard for the same metrics."},
 			{Name: autounseal.SharesPath, Text: "The key shares that \"omen auto-unseal\" has sealed to the TPM."},
 		},
-		SeeAlso: []string{"omen-agent(1)", "fleet.toml(5)"},
+		SeeAlso: []string{"omen-setup(1)", "omen-agent(1)", "fleet.toml(5)"},
 	}
 }
 

@@ -30,7 +30,8 @@ Commands:
   protect                 Turn on alerts and the copy of the nightly backup
   restore FILE            Bring a lost machine back from its backup
 
-Run "omen-setup COMMAND --help" for details.
+Run "omen-setup COMMAND --help" for details. "man omen-setup" lists the files,
+and says how to undo the setup.
 END
 }
 

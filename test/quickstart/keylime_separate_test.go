@@ -116,4 +116,20 @@ func TestKeylimeGuideWithSeparateServers(t *testing.T) {
 	s.follow(checkGuide)
 	s.waitForNoProblems()
 	s.expect(0, "podman ps --all --quiet", `\A\z`)
+
+	s.undoSetupAndStartAgain()
+}
+
+// undoSetupAndStartAgain checks that the manual page's steps leave machines that omen-setup takes for new.
+func (s *separateSite) undoSetupAndStartAgain() {
+	s.WriteFile("/root/fleet.toml", "server = \"https://bao.example.test:8200\"\n[host.keylime]\n[host.node1]\n")
+	s.node.mustRun("systemctl stop keylime_agent.service")
+	s.servers.mustRun("systemctl stop " + serverUnits)
+	s.expect(0, "omen apply --yes --prune")
+	s.servers.expect(0, "! ls /etc/keylime/certs/verifier.key")
+	s.follow("docs/reference/omen-setup.md#undo-the-setup")
+	s.mustRun("userdel openbao") // the stand-in for OpenBao's package cannot be installed twice
+	s.expect(0, "dpkg --install openbao_*.deb && omen-setup openbao bao.example.test", "^Unseal Key 1")
+	s.servers.expect(0, "omen-setup keylime-servers", "are running")
+	s.expect(0, "omen-setup keylime-agent node1", "node1: installed the Keylime agent")
 }

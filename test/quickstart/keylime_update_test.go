@@ -36,8 +36,11 @@ func TestSetupUpdatesKeylime(t *testing.T) {
 	s.wantAttestedUnderPolicy()
 
 	s.servers.mustRun("for name in quay.io/keylime/keylime_{verifier,registrar,tenant}; do podman tag $name:{v7.14.3,v7.99.0}; done")
+	s.mustRun(`scp "$BAO_CACERT" keylime:/etc/openbao-ca.pem`)
+	s.servers.mustRun("BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao-ca.pem BAO_TOKEN=" + s.rootToken + " omen-setup protect && touch before-update")
 	s.values["TAG"] = "v7.99.0"
 	s.follow("docs/keylime-containers.md#upgrade-the-servers-images")
+	s.servers.expect(0, "find /var/lib/omen-backup -newer before-update", `\.zip$`)
 	s.servers.expect(0, "omen-setup keylime-servers && podman ps --format '{{.Image}}'", "verifier:v7.99.0", "registrar:v7.99.0")
 	s.wantAttestedUnderPolicy()
 

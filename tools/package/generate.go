@@ -16,7 +16,7 @@ import (
 // generatedFiles holds the manual pages, shell completions and schema that are generated for a
 // program's packages.
 type generatedFiles struct {
-	manPage, configManPage, troubleshootingManPage, schema, bash, zsh, fish []byte
+	manPage, configManPage, troubleshootingManPage, setupManPage, schema, bash, zsh, fish []byte
 
 	manual []file
 	// setup holds the files that omen-setup reads.
@@ -45,6 +45,9 @@ func (b builder) generateOperatorFiles(ctx context.Context) (generated generated
 		return generated, err
 	}
 	if generated.configManPage, err = b.fleetConfigManPage(); err != nil {
+		return generated, err
+	}
+	if generated.setupManPage, err = b.setupManPage(); err != nil {
 		return generated, err
 	}
 	generated.schema, err = b.runProgram(ctx, program.Operator, "schema")

@@ -15,12 +15,13 @@ import (
 const (
 	agentConfigDoc     = "docs/reference/agent-toml.md"
 	fleetConfigDoc     = "docs/reference/fleet-toml.md"
+	setupDoc           = "docs/reference/omen-setup.md"
 	troubleshootingDoc = "docs/troubleshooting.md"
 )
 
 // manPagesByDoc maps documents to the manual pages with the same content.
 var manPagesByDoc = map[string]string{
-	agentConfigDoc: "agent.toml(5)", fleetConfigDoc: "fleet.toml(5)", troubleshootingDoc: "omen-agent(7)",
+	agentConfigDoc: "agent.toml(5)", fleetConfigDoc: "fleet.toml(5)", troubleshootingDoc: "omen-agent(7)", setupDoc: "omen-setup(1)",
 	"docs/reference/commands-omen.md": "omen(1)", "docs/reference/commands-omen-agent.md": "omen-agent(1)",
 }
 
@@ -37,6 +38,14 @@ func (b builder) fleetConfigManPage() ([]byte, error) {
 	return b.renderManPage(program.Operator, markdown.Header{
 		SourcePath: fleetConfigDoc, Name: "fleet.toml", Section: 5, Summary: "the hosts and certificates that omen manages",
 		SeeAlso: []string{"omen(1)", "agent.toml(5)"},
+	})
+}
+
+// setupManPage renders omen-setup(1).
+func (b builder) setupManPage() ([]byte, error) {
+	return b.renderManPage(program.Operator, markdown.Header{
+		SourcePath: setupDoc, Name: "omen-setup", Section: 1, Summary: "install, protect, update and restore OpenBao and Keylime",
+		SeeAlso: []string{"omen(1)", "fleet.toml(5)"},
 	})
 }
 

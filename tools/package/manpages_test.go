@@ -15,6 +15,7 @@ func TestDocsConvertToManPages(t *testing.T) {
 	b := builder{Options: output.Options{Version: testVersion, Date: testDate, SourceDir: repoRoot}}
 	for name, render := range map[string]func() ([]byte, error){
 		"agent.toml.5": b.agentConfigManPage, "fleet.toml.5": b.fleetConfigManPage, "omen-agent.7": b.troubleshootingManPage,
+		"omen-setup.1": b.setupManPage,
 	} {
 		t.Run(name, func(t *testing.T) {
 			page, err := render()
