@@ -118,7 +118,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 func guideCommands(t *testing.T, link string) (script string) {
 	t.Helper()
 	for line := range strings.Lines(string(must.Get(mdtest.ReadPage("../../" + link))(t))) {
-		if command, ok := strings.CutPrefix(line, "bao# "); ok {
+		if host, command, _ := strings.Cut(line, "# "); host == "bao" || host == "keylime" {
 			script += command
 		}
 	}
