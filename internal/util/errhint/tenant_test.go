@@ -14,7 +14,7 @@ import (
 func TestHintHasTheManualsSafeForm(t *testing.T) {
 	_, command, _ := strings.Cut(AsKeylimeUser("keylime_tenant -c cvlist"), ": ")
 	manual := string(must.Get(os.ReadFile("../../../docs/keylime.md"))(t))
-	if !strings.Contains(command, "runuser") || !strings.Contains(manual, "bao# "+command+"\n") {
+	if !strings.Contains(command, "runuser") || !strings.Contains(manual, "keylime# "+command+"\n") {
 		t.Errorf("the manual does not have %q", command)
 	}
 }
