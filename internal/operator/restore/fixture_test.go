@@ -27,6 +27,7 @@ import (
 const (
 	serverName   = "bao.example.test" // leads nowhere, so each test also shows that the restore stays on loopback
 	certFile     = "/opt/openbao/tls/tls.crt"
+	caFile       = "/etc/openbao-ca.pem"
 	keyFile      = "/opt/openbao/tls/tls.key"
 	verifierFile = "/var/lib/keylime/cv_data.sqlite"
 	password     = "correct horse battery"
@@ -132,7 +133,9 @@ func freePort(t *testing.T) string {
 
 func newSite(t *testing.T) *site {
 	s := &site{machine: newMachine(t, "bao"), now: time.Now().Add(-72 * time.Hour)}
-	certificate, key, err := must.Get(listenerca.New("listener"))(t).IssueServerCert("bao", []string{serverName}, nil)
+	ca := must.Get(listenerca.New("listener"))(t)
+	s.write(caFile, string(ca.PEM()), 0o644)
+	certificate, key, err := ca.IssueServerCert("bao", []string{serverName}, nil)
 	must.OK(t, err)
 	port := freePort(t)
 	s.write(certFile, string(certificate), 0o644)
@@ -176,7 +179,7 @@ func (m *machine) addKeylime() {
 func (s *site) job(m *machine, dir string) backup.Job {
 	s.now = s.now.Add(time.Second)
 	token := must.Get(s.jobToken())(m.t)
-	return backup.Job{Machine: m.Machine, Dir: dir, Now: s.now, Connect: func() *openbao.Client { return s.connect(token) }}
+	return backup.Job{Machine: m.Machine, Dir: dir, Now: s.now, CAFile: caFile, Connect: func() *openbao.Client { return s.connect(token) }}
 }
 
 // jobToken creates a token with the shipped policy.

@@ -83,7 +83,7 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 	}
 	wantText(t, m.read("/var/log/elsewhere/audit.log"), "kv/app")
 	for name, want := range map[string]string{
-		keyFile: s.read(keyFile), "/root/fleet.toml": "applied-fleet", "/etc/omen/backup.env": "corrected",
+		keyFile: s.read(keyFile), caFile: s.read(caFile), "/root/fleet.toml": "applied-fleet", "/etc/omen/backup.env": "corrected",
 		"/usr/local/bin/copy": s.read("/usr/local/bin/copy"), "/usr/local/bin/alert": "from a package",
 		"/etc/keylime/verifier.conf.d/10-site.conf": s.read("/etc/keylime/verifier.conf.d/10-site.conf"),
 	} {
