@@ -68,7 +68,7 @@ func (f *operatedFleet) checkStaffAccessPage(t *testing.T) {
 	f.renewAll()
 }
 
-func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
+func (f *operatedFleet) checkNightlyBackupPage(*testing.T) {
 	f.bao.mustRun("systemctl start omen-backup.service")
 	f.bao.runAndMatch("2", "BAO_TOKEN_PATH=/etc/omen/backup.token bao policy list", "permission denied")
 	f.bao.runAndMatch("0", "systemctl list-timers --no-pager omen-backup.timer", "02:30:00")

@@ -92,7 +92,7 @@ func (m Machine) readKeys() (*machineKeys, error) {
 	if keys.Version != formatVersion {
 		return nil, fmt.Errorf("%s has version %d, but this omen reads version %d", settingsFile, keys.Version, formatVersion)
 	}
-	if keys.recipient, err = age.ParseX25519Recipient(keys.Recipient); err != nil {
+	if keys.recipient, err = age.ParseHybridRecipient(keys.Recipient); err != nil {
 		return nil, fmt.Errorf("%s: %w", settingsFile, err)
 	}
 	seed, err := safefs.ReadFile(m.Path(signingKeyFile), ed25519.SeedSize)
@@ -116,7 +116,7 @@ func (m Machine) SetUp(bao *openbao.Client) (isNew bool, err error) {
 	if isCurrent || bao.Err() != nil {
 		return false, bao.Err()
 	}
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		return false, err
 	}
@@ -142,7 +142,7 @@ func (m Machine) hasKeysFor(bao *openbao.Client, wanted keyRecord) bool {
 		return false
 	}
 	stored := openbao.Get[keyRecord](bao, keyPath(keys.KeyID))
-	identity, err := age.ParseX25519Identity(stored.Identity)
+	identity, err := age.ParseHybridIdentity(stored.Identity)
 	canDecrypt := err == nil && identity.Recipient().String() == keys.Recipient
 	canVerify := ed25519.PublicKey(stored.PublicKey).Equal(keys.signer.Public())
 	isSameMachine := stored.Machine == wanted.Machine && stored.HasOpenBao == wanted.HasOpenBao

@@ -226,7 +226,7 @@ func (b *Backup) Decrypt(bao *openbao.Client, w io.Writer) error {
 	if err := b.checkSigner(record); err != nil {
 		return errhint.Errorf("it belongs to another site, is newer than OpenBao's data, or was changed after it was saved", "%s: %w", b.ArchivePath, err)
 	}
-	identity, err := age.ParseX25519Identity(record.Identity)
+	identity, err := age.ParseHybridIdentity(record.Identity)
 	if err != nil {
 		return fmt.Errorf("the key at %s is damaged", keyPath(b.Manifest.KeyID)) // age's error may quote the key
 	}

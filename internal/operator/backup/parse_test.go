@@ -70,7 +70,7 @@ func TestIsSSHKey(t *testing.T) {
 
 func FuzzReadManifest(f *testing.F) {
 	_, signer, _ := ed25519.GenerateKey(nil)
-	keys := &machineKeys{KeyID: "id", recipient: must.Get(age.GenerateX25519Identity())(f).Recipient(), signer: signer}
+	keys := &machineKeys{KeyID: "id", recipient: must.Get(age.GenerateHybridIdentity())(f).Recipient(), signer: signer}
 	for _, tag := range []string{"v7", "$(id)"} {
 		var seed bytes.Buffer
 		must.OK(f, writeArchive(&seed, keys, &Manifest{Keylime: &KeylimePart{Tag: tag}}, func(*tar.Writer) error { return nil }))
