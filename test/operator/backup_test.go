@@ -27,7 +27,7 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	t.Setenv("OMEN_ALERT", alert)
 
 	r := runShell(t, "cd "+dir+" && sh "+script)
-	if r.code == 0 || !strings.Contains(r.stderr, "only integrated storage (Raft) has snapshots") || r.stdout != "alert: critical backup\n" {
+	if r.code == 0 || !strings.Contains(r.stderr, "snapshot") || r.stdout != "alert: critical backup\n" {
 		t.Errorf("exit code %d:\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if files := must.Get(filepath.Glob(dir + "/*"))(t); !slices.Equal(files, []string{old}) {

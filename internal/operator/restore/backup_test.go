@@ -168,3 +168,11 @@ func TestChangedBackupIsRefused(t *testing.T) {
 	s.bao.Apply(openbao.Delete("sys/mounts/omen-backup"))
 	wantError(t, must.Get(backup.Open(genuine[0]))(t).Decrypt(s.bao, io.Discard), "does not have the archive's key")
 }
+
+func TestJobNamesStorageWithoutSnapshots(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "bao")
+	m.installServer(`storage "inmem" {}` + serverConfig[strings.Index(serverConfig, "\nlistener"):])
+	_, err := backup.Job{Machine: m.Machine, Dir: t.TempDir(), Connect: func() *openbao.Client { return m.connect("token") }}.Run(t.Context())
+	wantError(t, err, "storage type is inmem")
+}

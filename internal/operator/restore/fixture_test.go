@@ -131,21 +131,27 @@ func freePort(t *testing.T) string {
 	return fmt.Sprint(listener.Addr().(*net.TCPAddr).Port)
 }
 
-func newSite(t *testing.T) *site {
-	s := &site{machine: newMachine(t, "bao"), now: time.Now().Add(-72 * time.Hour)}
+// installServer starts an OpenBao that is not initialized.
+func (m *machine) installServer(config string) (port string) {
+	t := m.t
 	ca := must.Get(listenerca.New("listener"))(t)
-	s.write(caFile, string(ca.PEM()), 0o644)
+	m.write(caFile, string(ca.PEM()), 0o644)
 	certificate, key, err := ca.IssueServerCert("bao", []string{serverName}, nil)
 	must.OK(t, err)
-	port := freePort(t)
-	s.write(certFile, string(certificate), 0o644)
-	s.write(keyFile, string(key), 0o600)
-	s.write(backup.ServerConfigFile, strings.NewReplacer("{port}", port, "{peer}", freePort(t)).Replace(serverConfig), 0o644)
-	must.OK(t, os.MkdirAll(s.Path("/opt/openbao/data"), 0o700))
-	must.OK(t, os.MkdirAll(s.Path("/var/log/elsewhere"), 0o755))
-	must.OK(t, s.startServer(t.Context()))
-	must.OK(t, awaitListener(s.connect("")))
+	port = freePort(t)
+	m.write(certFile, string(certificate), 0o644)
+	m.write(keyFile, string(key), 0o600)
+	m.write(backup.ServerConfigFile, strings.NewReplacer("{port}", port, "{peer}", freePort(t)).Replace(config), 0o644)
+	must.OK(t, os.MkdirAll(m.Path("/opt/openbao/data"), 0o700))
+	must.OK(t, os.MkdirAll(m.Path("/var/log/elsewhere"), 0o755))
+	must.OK(t, m.startServer(t.Context()))
+	must.OK(t, awaitListener(m.connect("")))
+	return port
+}
 
+func newSite(t *testing.T) *site {
+	s := &site{machine: newMachine(t, "bao"), now: time.Now().Add(-72 * time.Hour)}
+	port := s.installServer(serverConfig)
 	config := &api.Config{Address: "https://127.0.0.1:" + port, HttpClient: api.DefaultConfig().HttpClient}
 	must.OK(t, config.ConfigureTLS(&api.TLSConfig{CACert: s.Path(certFile), TLSServerName: serverName}))
 	secrets := must.Get(must.Get(api.NewClient(config))(t).Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2}))(t)
