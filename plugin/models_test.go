@@ -69,6 +69,9 @@ func (f *modelFixture) loginWithProver(p *prover.Prover, kind attest.Kind, keys 
 	if err != nil {
 		return err
 	}
+	if f.config.DeferEK && p.Prepare(f.t.Context(), &challenge) {
+		challenge = must.Get(f.challenge(*request))(f.t)
+	}
 	if challenge.Kind != kind {
 		f.t.Errorf("challenge of kind %s, want %s", challenge.Kind, kind)
 	}
@@ -146,6 +149,21 @@ func (f *modelFixture) renew(p *prover.Prover, key *issuer.Key, sealedFile []byt
 		f.t.Errorf("a renewal sent %v", counts)
 	}
 	return err
+}
+
+// The slowest TPM creates its EK only after the first challenge, which expires meanwhile.
+func TestSlowTPMWithDeferredEKIsNeverRefused(t *testing.T) {
+	model := slices.MaxFunc(tpmsim.Models(t), func(a, b tpmsim.Model) int { return cmp.Compare(a.RSAKey, b.RSAKey) })
+	model.KeepsEK = false
+	f := newModelFixture(t, model)
+	f.config.DeferEK = true
+	for _, kind := range []attest.Kind{attest.KindActivate, attest.KindKnown} {
+		f.config.StateDir = t.TempDir() // a join's trial login leaves no record
+		must.OK(t, f.withProver(func(p *prover.Prover) error { return f.loginWithProver(p, kind) }))
+	}
+	if took := time.Duration(f.clock.Load()); took < model.RSAKey || took >= 2*model.RSAKey {
+		t.Errorf("the logins took %s, want the time of one RSA key, %s", took, model.RSAKey)
+	}
 }
 
 // The server requests an activation from an enrolled host, which has not created its EK in advance.

@@ -36,7 +36,8 @@ type Identity struct {
 }
 
 // Identity reads the host's identity from the TPM instead of from the cached keys, and changes
-// nothing in the TPM or on disk. It checks that the EK in the TPM matches the EK certificate.
+// nothing in the TPM or on disk. It checks that the EK in the TPM matches the EK certificate, except
+// as described for [Config.DeferEK].
 func (p *Prover) Identity(ctx context.Context, selection attest.Selection) (*Identity, error) {
 	if err := selection.Check(); err != nil {
 		return nil, fmt.Errorf("check PCR selection: %w", err)
@@ -61,6 +62,9 @@ func (p *Prover) readEK(ctx context.Context, identity *Identity) error {
 	p.readChain(ctx, ek)
 	identity.EKCertificate = ek.certificate
 	identity.Intermediates = p.intermediates(ek)
+	if p.config.DeferEK {
+		return nil
+	}
 	if err := p.tpm.WithPrimary(ctx, ek.primary(), func(tpm.Key) error { return nil }); err != nil {
 		return fmt.Errorf("find endorsement key: %w", err)
 	}

@@ -71,6 +71,10 @@ type Config struct {
 	// LookOnly selects a read-only mode: records are read but not written, and the AK is not made
 	// persistent.
 	LookOnly bool
+	// DeferEK leaves the creation of an EK whose certificate is in the TPM to the first challenge that
+	// needs the key. [Prover.Identity] then does not compare the EK with that certificate, and the caller
+	// should pass each challenge to [Prover.Prepare].
+	DeferEK bool
 	// Observe, if set, is called just before each TPM command is sent, with a name such as "Quote"
 	// or "NV_Read".
 	Observe func(command string)
@@ -186,8 +190,8 @@ func (p *Prover) Request(ctx context.Context, role string) (*attest.ChallengeReq
 			return nil, err
 		}
 	}
-	if p.keysFromTPM {
-		p.prepareEK(ctx)
+	if p.keysFromTPM && !p.config.DeferEK {
+		p.prepareEK(ctx) // the challenge needs the EK if the server has not seen this TPM before
 	}
 	request := &attest.ChallengeRequest{
 		V:             attest.Version,
@@ -205,12 +209,23 @@ func (p *Prover) Request(ctx context.Context, role string) (*attest.ChallengeReq
 	return request, nil
 }
 
-// prepareEK creates the EK before the challenge is requested, unless the EK is persistent. Some
-// TPMs take two minutes to create an RSA key, but a challenge expires after one minute. The EK is
-// needed for the challenge if the server has not seen this TPM before.
-//
-// prepareEK ignores errors, because the EK may not be needed. If it is needed, Login reports the
-// error.
+// Prepare creates the EK if the challenge needs it, unless the EK is persistent or this Prover has
+// created it before. It reports whether it has created the key. The caller should then request a new
+// challenge, because some TPMs take two minutes to create an RSA key, and a challenge expires after one.
+func (p *Prover) Prepare(ctx context.Context, challenge *attest.Challenge) (created bool) {
+	if challenge.Kind != attest.KindActivate || p.keys == nil {
+		return false
+	}
+	ek := p.keys.ek.primary()
+	if p.tpm.IsCached(ek) {
+		return false
+	}
+	p.prepareEK(ctx)
+	return p.tpm.IsCached(ek)
+}
+
+// prepareEK creates and caches the EK, unless it is persistent. It ignores errors, because Login
+// reports them if it needs the EK.
 func (p *Prover) prepareEK(ctx context.Context) {
 	_ = p.tpm.WithPrimary(ctx, p.keys.ek.primary(), func(tpm.Key) error { return nil })
 }

@@ -33,11 +33,21 @@ func (t *TPM) cachePrimary(ctx context.Context, primary Primary, key Key) {
 	}
 }
 
+// IsCached reports whether this connection has created the key, and still holds its saved context.
+func (t *TPM) IsCached(primary Primary) bool {
+	return t.primaryCache.Load().matches(primary)
+}
+
+// matches reports whether c, which may be nil, is the key that primary describes.
+func (c *cachedPrimary) matches(primary Primary) bool {
+	return c != nil && bytes.Equal(c.cacheKey, primary.cacheKey())
+}
+
 // loadCachedPrimary loads the cached key if it matches primary, and reports whether it succeeded.
 // Loading fails after a TPM Reset, which invalidates all saved contexts.
 func (t *TPM) loadCachedPrimary(ctx context.Context, primary Primary) (Key, bool) {
 	cached := t.primaryCache.Load()
-	if cached == nil || !bytes.Equal(cached.cacheKey, primary.cacheKey()) {
+	if !cached.matches(primary) {
 		return Key{}, false
 	}
 	response, err := tpm2.ContextLoad{Context: cached.context}.Execute(t.transport(ctx))

@@ -48,7 +48,9 @@ type fakeBao struct {
 	// rejectIntermediates, if set, is the rule under which a challenge request with EK
 	// intermediates is rejected.
 	rejectIntermediates attest.Rule
-	reports             []*report.Report // received reports; if nil, reports are denied
+	// makeChallenge, if set, replaces the challenge of kind "known".
+	makeChallenge func(*attest.ChallengeRequest) attest.Challenge
+	reports       []*report.Report // received reports; if nil, reports are denied
 	// secretResponses holds the response for the secret "wifi", either a value or an HTTP status. It is
 	// keyed by "hosts" or "shared".
 	secretResponses map[string]string
@@ -77,8 +79,13 @@ func (b *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.paths = append(b.paths, path)
 	switch path {
 	case "auth/tpm/challenge":
-		if m, err := attest.DecodeChallengeRequest(body); err != nil || b.rejectIntermediates != "" && m.Intermediates != nil {
+		m, err := attest.DecodeChallengeRequest(body)
+		if err != nil || b.rejectIntermediates != "" && m.Intermediates != nil {
 			writeError(w, b.rejectIntermediates.Status(), attest.RefusalPrefix+string(b.rejectIntermediates))
+			return
+		}
+		if b.makeChallenge != nil {
+			writeJSON(w, map[string]any{"data": b.makeChallenge(m)})
 			return
 		}
 		writeJSON(w, map[string]any{"data": attest.Challenge{Challenge: []byte("sealed"), Kind: attest.KindKnown,

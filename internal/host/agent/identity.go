@@ -46,7 +46,8 @@ type Identity struct {
 }
 
 // Identify returns the TPM's identity and the values of the given PCRs. It does not contact
-// OpenBao, and changes nothing.
+// OpenBao, and changes nothing. It takes the TPM ID from an EK certificate in the TPM without creating
+// the EK, so only the first login and the doctor notice a certificate for another key.
 func Identify(ctx context.Context, c *config.TPM, pcrs attest.Selection) (identity *Identity, err error) {
 	if err = pcrs.Check(); err != nil {
 		return nil, &config.Error{File: "--pcrs", Err: err, Hint: "list PCR numbers from 0 to 23, in ascending order"}

@@ -24,6 +24,7 @@ type tpmDevice host.Config
 
 // withProver opens the TPM, calls fn, and closes the TPM again.
 func (d tpmDevice) withProver(ctx context.Context, fn func(*host.Prover) error) (err error) {
+	d.DeferEK = true // most commands never need the EK, and creating it can take two minutes
 	prover, err := host.Open(ctx, host.Config(d))
 	if err != nil {
 		return err

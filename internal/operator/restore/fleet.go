@@ -85,7 +85,7 @@ func (r *Restore) findOwnHost(fleet *openbao.Client) string {
 }
 
 func (r *Restore) replaceTPM(ctx context.Context, fleet *openbao.Client, name string) error {
-	r.Operator.Say("Reading this machine's TPM, which can take two minutes.")
+	r.Operator.Say("Reading this machine's TPM. If it stores no EK certificate, this can take two minutes.")
 	output, err := run(ctx, "omen-agent", "identity", "--output", "json")
 	if errors.Is(err, exec.ErrNotFound) {
 		r.note(`The host %s still has its old TPM, because omen-agent is not installed. Give it the new TPM with "omen replace-tpm".`, name)
