@@ -28,6 +28,7 @@ func (c *applyCommand) offerDownloads(s *session, bao *openbao.Client, r rollout
 		}
 	}
 	r.OnlyHosts = slices.Sorted(maps.Keys(r.Downloads))
+	r.Cache = nil // the first plan's reads may be minutes old
 	plan, diff := rollout.NewPlan(bao, r)
 	if err := plan.Err(); err != nil {
 		return err

@@ -199,12 +199,16 @@ func TestOneHostCannotGainNameOfAnother(t *testing.T) {
 		takeAway()
 		earlier, _ := rollout.NewPlan(bao.Child(), r.Rollout)
 		must.OK(t, earlier.Err())
-		f.WritePKIRole(fleettest.PKIPath, "db.nginx", []string{"web.test"}, nil)
 		immediate := r.Rollout
 		immediate.Immediate = true
+		unconfirmed, _ := rollout.NewPlan(bao.Child(), immediate)
+		must.OK(t, unconfirmed.Err())
+		f.WritePKIRole(fleettest.PKIPath, "db.nginx", []string{"web.test"}, nil)
 		later, _ := rollout.NewPlan(bao.Child(), immediate)
 		baostub.CheckText(t, fmt.Sprint(name, ", in the plan: ", later.Err()), "belongs to host db", "")
 		baostub.CheckText(t, fmt.Sprint(name, ", under the lock: ", earlier.Execute()), "belongs to host db", "")
+		unconfirmed.Lock = bao.FleetLock() // the refused plan has raised the revision
+		baostub.CheckText(t, fmt.Sprint(name, ", without a question: ", unconfirmed.Execute()), "belongs to host db", "")
 		f.Delete(fleettest.PKIPath + "/roles/db.nginx")
 		if r.remainingChanges(t) == 0 {
 			t.Errorf("%s: the refused plan was applied", name)

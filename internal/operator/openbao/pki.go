@@ -30,14 +30,25 @@ func (c *Client) Role(mount, name string) *pkirole.Role {
 
 // Roles reads the PKI roles in the given mounts. It calls include with the part of each role name
 // before the first dot, and skips the role if include returns false.
-func (c *Client) Roles(mounts []string, include func(host string) bool) (roles []*pkirole.Role) {
+func (c *Client) Roles(mounts []string, include func(host string) bool) []*pkirole.Role {
+	return c.RolesWithKnown(mounts, include, nil)
+}
+
+// RolesWithKnown is like [Client.Roles], but takes a listed role from known, which is keyed by path, instead
+// of reading it.
+func (c *Client) RolesWithKnown(mounts []string, include func(host string) bool, known map[string]*pkirole.Role) (roles []*pkirole.Role) {
 	hostOf := func(name string) string {
 		host, _, _ := strings.Cut(name, ".")
 		return host
 	}
 	for _, mount := range mounts {
 		names := slices.DeleteFunc(c.ListKeys(mount+"/roles"), func(name string) bool { return !include(hostOf(name)) })
-		read := ParallelMapHosts(c, "PKI roles", names, hostOf, func(name string) *pkirole.Role { return c.Role(mount, name) })
+		read := ParallelMapHosts(c, "PKI roles", names, hostOf, func(name string) *pkirole.Role {
+			if role := known[mount+"/roles/"+name]; role != nil {
+				return role
+			}
+			return c.Role(mount, name)
+		})
 		roles = append(roles, withoutNil(read)...)
 	}
 	return roles

@@ -28,6 +28,9 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline ti
 	r.Options.NamedHosts = nil // otherwise a pending attestation would appear as another planned reset
 	watch := pollWatch{since: time.Now()}
 	isWaiting := watch.since.Before(deadline)
+	if isWaiting {
+		r.Cache = nil // the caller relies on the result, however long the wait takes
+	}
 	affected := r.affectedAttestations()
 	for {
 		start := time.Now()

@@ -17,6 +17,8 @@ type selection struct {
 	names        []string
 	isFleet      bool // whether to use OpenBao's lists even for a few hosts
 	alwaysSearch bool // whether to search the certificate store even if the reports suffice
+
+	knownRoles map[string]*pkirole.Role // roles that need not be read again if they are listed, keyed by path
 }
 
 func selectHosts(hosts []*Host) (s selection) {
@@ -41,7 +43,7 @@ func (s selection) readRoles(bao *openbao.Client, mounts []string) []*pkirole.Ro
 	for _, name := range s.names {
 		isSelected[name] = true
 	}
-	return bao.Roles(mounts, func(host string) bool { return isSelected[host] })
+	return bao.RolesWithKnown(mounts, func(host string) bool { return isSelected[host] }, s.knownRoles)
 }
 
 // readPolicies reads at least the policies of the selected hosts. The permission to list all policies
