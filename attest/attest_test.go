@@ -177,6 +177,8 @@ func TestDecodeLoginRequestRejectsMalformedJSON(t *testing.T) {
 		"empty":         {"", RuleSyntax},
 		"not JSON":      {"{", RuleSyntax},
 		"unknown field": {strings.Replace(string(b), `{"v"`, `{"host":"spire","v"`, 1), RuleSyntax},
+		"miscased":      {strings.Replace(string(b), `"role"`, `"Role"`, 1), RuleSyntax},
+		"duplicate":     {strings.Replace(string(b), `{"v"`, `{"role":"other","v"`, 1), RuleSyntax},
 		"two messages":  {string(b) + string(b), RuleSyntax},
 		"not base64":    {strings.Replace(string(b), `"quote":"AQ=="`, `"quote":"!!"`, 1), RuleSyntax},
 		"too large":     {strings.Repeat(" ", MaxLoginRequest) + string(b), RuleSize},
@@ -185,6 +187,23 @@ func TestDecodeLoginRequestRejectsMalformedJSON(t *testing.T) {
 			_, err := DecodeLoginRequest([]byte(tc.body))
 			wantRule(t, err, tc.want)
 		})
+	}
+}
+
+func TestDecodeLoginRequestAcceptsWrappedBase64AndNull(t *testing.T) {
+	b := must.Get(json.Marshal(validLoginRequest()))(t)
+	body := strings.Replace(string(b), `"quote":"AQ=="`, `"quote":"AQID\nBA==\n","certify":null,"event_log":null,"wanted_name":null`, 1)
+	m := must.Get(DecodeLoginRequest([]byte(body)))(t)
+	if string(m.Quote) != "\x01\x02\x03\x04" {
+		t.Errorf("got the quote %x", m.Quote)
+	}
+}
+
+func TestDecodeLoginRequestDoesNotEchoMalformedTicket(t *testing.T) {
+	_, err := DecodeLoginRequest([]byte(`{"ticket":"c2VjcmV0!"}`))
+	wantRule(t, err, RuleSyntax)
+	if strings.Contains(err.Error(), "c2VjcmV0") {
+		t.Errorf("the error contains the ticket: %v", err)
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"crypto/sha256"
-	"encoding/json"
-	"io"
+	jsonv1 "encoding/json"
+	"encoding/json/v2"
 	"log/slog"
 	"regexp"
 	"strings"
@@ -151,19 +151,15 @@ func DecodeLoginRequest(b []byte) (*LoginRequest, error) {
 	return m, m.Check()
 }
 
-// decodeStrict unmarshals b into dst. It rejects input that is longer than limit, has unknown
-// fields, or continues after the JSON value.
+// decodeStrict unmarshals b into dst. It rejects input that is longer than limit, has unknown,
+// miscased or duplicate fields, or continues after the JSON value.
 func decodeStrict(b []byte, limit int, dst any) error {
 	if len(b) > limit {
 		return Refuse(RuleSize, "message has %d bytes", len(b))
 	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	if err := d.Decode(dst); err != nil {
+	// Base64 may contain line breaks, which tools such as base64(1) insert by default.
+	if err := json.Unmarshal(b, dst, json.RejectUnknownMembers(true), jsonv1.ParseBytesWithLooseRFC4648(true)); err != nil {
 		return Refuse(RuleSyntax, "%v", err)
-	}
-	if _, err := d.Token(); err != io.EOF {
-		return Refuse(RuleSyntax, "trailing data after the message")
 	}
 	return nil
 }

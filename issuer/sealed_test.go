@@ -147,6 +147,7 @@ func TestInvalidSealedKeyFileIsRejected(t *testing.T) {
 		"cut":               good[:len(good)-3],
 		"two":               good + good,
 		"unknown field":     strings.Replace(good, "{", `{"auth":"x",`, 1),
+		"duplicate field":   strings.Replace(good, "{", `{"version":2,`, 1),
 		"another version":   mutated(func(s *sealedKey) { s.Version = 2 }),
 		"no public half":    mutated(func(s *sealedKey) { s.Public = nil }),
 		"no private half":   mutated(func(s *sealedKey) { s.Private = nil }),

@@ -3,9 +3,9 @@
 package plugin
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"slices"
 	"time"
@@ -56,9 +56,8 @@ func decodeKeylimeReport(data map[string]any) (*keylimestate.Report, error) {
 		return nil, err
 	}
 	report := new(keylimestate.Report)
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.DisallowUnknownFields()
-	if decoder.Decode(report) != nil || !json.Valid(text) { // the decoder's error would echo the host's input
+	// Do not wrap the decoder's error, because it may echo the host's input.
+	if err := jsonv2.Unmarshal(text, report, jsonv2.RejectUnknownMembers(true)); err != nil {
 		return nil, userError("report has an unknown field, or a field of the wrong type")
 	}
 	if err := report.Check(); err != nil {

@@ -151,6 +151,7 @@ func TestInvalidKeylimeWritesChangeNothing(t *testing.T) {
 		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "settings": {}, "status": {"state": "attested"}}]}`, "unknown field"},
 		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "fine"}}]}`, "invalid state"},
 		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "status": {"state": "failing", "uuid": "a; reboot"}}]}`, "invalid uuid"},
+		{fakeTPMID(1), "keylime", `{"hosts": [{"host": "h2", "Status": {"state": "attested"}}]}`, "unknown field"},
 		{fakeTPMID(1), "keylime", `{"removed": [".."]}`, "invalid removed"},
 		{fakeTPMID(1), "keylime", `{"poll": {"interval": 999999}}`, "invalid poll"},
 		{fakeTPMID(1), "keylime", `{"poll": {"interval": 60, "error": "` + strings.Repeat("e", keylimestate.MaxReportSize) + `"}}`, "longer than"},

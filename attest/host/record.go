@@ -3,9 +3,9 @@
 package host
 
 import (
-	"bytes"
 	"crypto/x509"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -51,10 +51,8 @@ func loadRecord(dir string) *identityKeys {
 	if err != nil {
 		return nil
 	}
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
 	var r tpmRecord
-	if err := decoder.Decode(&r); err != nil {
+	if err := jsonv2.Unmarshal(data, &r, jsonv2.RejectUnknownMembers(true)); err != nil {
 		return nil
 	}
 	return r.parseKeys()

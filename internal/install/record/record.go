@@ -13,12 +13,11 @@
 package record
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -122,13 +121,8 @@ func parseVersion(data []byte) int {
 
 // Decode parses and validates a record. It rejects unknown fields and trailing data.
 func Decode(data []byte, r Record) error {
-	d := json.NewDecoder(bytes.NewReader(data))
-	d.DisallowUnknownFields()
-	if err := d.Decode(r); err != nil {
+	if err := jsonv2.Unmarshal(data, r, jsonv2.RejectUnknownMembers(true)); err != nil {
 		return err
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("more than one record")
 	}
 	return r.Check()
 }

@@ -29,7 +29,7 @@ func TestDecodeRejectsInvalidFields(t *testing.T) {
 		invalid map[string][]string
 	}{
 		{journal, func() Record { return &Journal{} }, map[string][]string{
-			"1": {"2", `1,"unknown":1`}, "2": {"-2", "1000000"}, "3": {"-1", "-2"}, "4": {"-2"}, "5": {"4096"}, "6": {"-1"}, "7": {"-1"},
+			"1": {"2", `1,"unknown":1`, `1,"version":1`, `1,"Version":1`}, "2": {"-2", "1000000"}, "3": {"-1", "-2"}, "4": {"-2"}, "5": {"4096"}, "6": {"-1"}, "7": {"-1"},
 			"web": {"a/b"}, "agent": {"a/b"}, "conf.d": {".."}, "file": {"", ".", "..", "a/b"},
 			"/ca.pem": {"ca.pem", "/a/../b"}, "live": {`\u0000`}, "]}]}": {"]}]}{}"},
 		}},

@@ -3,11 +3,11 @@
 package joindoc
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"regexp"
 	"slices"
@@ -139,16 +139,14 @@ func Parse(data []byte) (*Document, error) {
 		return nil, fmt.Errorf("join document has more than %d bytes", MaxSize)
 	}
 	var head struct{ Version int }
-	if err := json.Unmarshal(data, &head); err != nil { // Unmarshal also rejects trailing data
+	if err := json.Unmarshal(data, &head); err != nil {
 		return nil, fmt.Errorf("join document: %w", err)
 	}
 	if head.Version != Version {
 		return nil, fmt.Errorf("join document has version %d, but this program supports only version %d", head.Version, Version)
 	}
 	d := new(Document)
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(d); err != nil {
+	if err := jsonv2.Unmarshal(data, d, jsonv2.RejectUnknownMembers(true)); err != nil {
 		return nil, fmt.Errorf("join document: %w", err)
 	}
 	return d, d.check()

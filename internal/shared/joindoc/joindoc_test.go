@@ -65,6 +65,8 @@ func TestParseRejectsMalformedInput(t *testing.T) {
 	}
 	for name, input := range map[string]string{
 		"an unknown field": strings.Replace(string(data), `"role"`, `"command": "reboot", "role"`, 1),
+		"a miscased field": strings.Replace(string(data), `"role"`, `"Role"`, 1),
+		"a repeated field": strings.Replace(string(data), `"role"`, `"role": "other", "role"`, 1),
 		"a later version":  strings.Replace(string(data), `"version": 1`, `"version": 2`, 1),
 		"trailing data":    string(data) + "{}",
 		"empty":            "",

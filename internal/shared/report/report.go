@@ -3,9 +3,8 @@
 package report
 
 import (
-	"bytes"
 	"crypto/sha256"
-	"encoding/json"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"regexp"
@@ -127,10 +126,8 @@ func Decode(data []byte) (*Report, error) {
 		return nil, fmt.Errorf("report is longer than %d bytes", MaxSize)
 	}
 	r := new(Report)
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.DisallowUnknownFields()
 	// Do not wrap the decoder's error, because it may echo the host's input.
-	if err := decoder.Decode(r); err != nil || !json.Valid(data) {
+	if err := json.Unmarshal(data, r, json.RejectUnknownMembers(true)); err != nil {
 		return nil, errors.New("report has an unknown field, or a field of the wrong type")
 	}
 	return r, r.Check()

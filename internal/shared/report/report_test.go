@@ -29,6 +29,7 @@ func TestDecode(t *testing.T) {
 		{"warning", "none", "alarms"},
 		{"2026-01-02T03:04:05Z", "0001-01-01T00:00:00Z", "alarms"},
 		{"roots", "rights", "unknown field"},
+		{"roots", "Roots", "unknown field"},
 		{`"v0.3.0"`, "3", "the wrong type"},
 		{"]}", "]}{}", "unknown field"},
 		{"{", "{" + strings.Repeat(" ", MaxSize), "longer than"},
