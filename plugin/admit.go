@@ -298,7 +298,7 @@ func pinnedAK(p *pinRecord) (*attest.AK, error) {
 }
 
 func sameAK(a, ak *attest.AK) bool {
-	return a != nil && ak != nil && string(a.Name()) == string(ak.Name())
+	return a != nil && ak != nil && string(a.Public()) == string(ak.Public())
 }
 
 // updatePin schedules a write of the TPM's pin record if there is a new verdict or the record is

@@ -153,6 +153,7 @@ func newBackend(mountUUID string) (*backend, error) {
 
 func (b *backend) paths() []*framework.Path {
 	return []*framework.Path{
+		b.pathChallenge(), b.pathLogin(), // first, because the SDK tries the patterns in order
 		b.pathConfig(),
 		b.pathRoleList(), b.pathRole(),
 		b.pathHostList(), b.pathHost(), b.pathHostAction(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
@@ -166,7 +167,6 @@ func (b *backend) paths() []*framework.Path {
 		b.pathVerdict(),
 		b.pathNewJoinDocument(), b.pathJoinDocumentList(), b.pathJoinDocument(), b.pathJoin(), b.pathFleet(),
 		b.pathStatistics(), b.pathTidy(),
-		b.pathChallenge(), b.pathLogin(),
 	}
 }
 

@@ -8,14 +8,16 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 )
 
-// BenchmarkRenewal measures the challenge and login of a host whose AK is pinned. It includes the
-// fake TPM's signing, but not OpenBao.
+// BenchmarkRenewal measures the challenge and login of a host whose AK is pinned and that has a login
+// key. It includes the host's work, but not OpenBao's. To see only the plugin in a profile, pass
+// -focus 'backend..HandleRequest' to pprof.
 func BenchmarkRenewal(b *testing.B) {
-	f := newInmemLoginFixture(b)
-	f.mustLogin(f.spireTPM, "keylime")
+	f := newTxFleetFixture(b)
+	tpm := f.newRoot().sharedTPM()
+	f.mustLogin(tpm, loginAs(methodAllowList))
 	b.ReportAllocs()
 	for b.Loop() {
-		f.mustLogin(f.spireTPM, "keylime")
+		f.mustLogin(tpm, loginAs(methodAllowList))
 	}
 }
 

@@ -5,7 +5,9 @@ package plugin
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"io"
 
@@ -145,20 +147,19 @@ func (b *backend) newChallengeState(
 	return c, nil
 }
 
+// challengeResponse returns the fields of an [attest.Challenge]. It avoids [toResponseData], which would encode
+// and decode them once more in every login.
 func (b *backend) challengeResponse(s *challengeState, ek *verify.EK, ak *attest.AK) (*logical.Response, error) {
 	token, err := b.challenges.seal(s)
 	if err != nil {
 		return nil, err
 	}
-	c := attest.Challenge{Challenge: token, PCRSelection: s.selection, Kind: s.kind}
+	encode := base64.StdEncoding.EncodeToString
+	data := map[string]any{"challenge": encode(token), "pcr_selection": s.selection, "kind": string(s.kind)}
 	if s.kind == attest.KindKnown {
-		c.Nonce = s.secret[:]
-	} else if c.Credential, err = verify.Credential(b.random, ek, ak, s.secret[:]); err != nil {
+		data["nonce"] = encode(s.secret[:])
+	} else if data["credential"], err = verify.Credential(b.random, ek, ak, s.secret[:]); err != nil {
 		return nil, attest.Refuse(attest.RuleInternal, "%v", err)
-	}
-	data, err := toResponseData(c)
-	if err != nil {
-		return nil, err
 	}
 	return &logical.Response{Data: data}, nil
 }
@@ -185,7 +186,7 @@ func decodeRequest[M any](req *logical.Request, d *framework.FieldData, parse fu
 			return nil, attest.Refuse(attest.RuleSyntax, "unknown field %q", name)
 		}
 	}
-	b, err := json.Marshal(req.Data)
+	b, err := jsonv2.Marshal(req.Data)
 	if err != nil {
 		return nil, attest.Refuse(attest.RuleSyntax, "%v", err)
 	}

@@ -35,7 +35,9 @@ func TestReference(t *testing.T) {
 	must.OK(t, err)
 	b, err := newBackend("")
 	must.OK(t, err)
-	text := renderReference(t, b.Paths, string(examples))
+	// The login comes last, because its examples need the configuration that the other sections create.
+	others := slices.DeleteFunc(slices.Clone(b.Paths), func(p *framework.Path) bool { return isLoginPath(p.Pattern) })
+	text := renderReference(t, append(others, b.pathChallenge(), b.pathLogin()), string(examples))
 	if *update {
 		must.OK(t, os.WriteFile(referenceFile, []byte(text), 0o644))
 	}
