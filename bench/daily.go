@@ -33,10 +33,7 @@ func measureDaily(ctx context.Context, b *bench) (map[string]float64, error) {
 		return nil, err
 	}
 	b.notef("a poll of %d agents logged %.2f kB", auditedAgents, polls["audit_poll_kb"])
-	metrics, err := steady.MeasureDaily(ctx, steady.Options{
-		Plugin: b.tpmPluginPath(), Omen: filepath.Join(b.tools.Bin, "omen"), Version: b.version, DataDir: b.dataDir, Logf: b.notef,
-		Hosts: b.fullOrShort(defaultFleetSize, 100),
-	})
+	metrics, err := steady.MeasureDaily(ctx, b.dailyOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -45,4 +42,15 @@ func measureDaily(ctx context.Context, b *bench) (map[string]float64, error) {
 	added := metrics["audit_poll_kb"] / 1000 * pollsPerDay / auditedAgents
 	metrics["audit_keylime_over_plain"] = (without + added) / without
 	return metrics, nil
+}
+
+func measureStatusWithKeylime(ctx context.Context, b *bench) (map[string]float64, error) {
+	return steady.MeasureStatusWithKeylime(ctx, b.dailyOptions())
+}
+
+func (b *bench) dailyOptions() steady.Options {
+	return steady.Options{
+		Plugin: b.tpmPluginPath(), Omen: filepath.Join(b.tools.Bin, "omen"), Version: b.version, DataDir: b.dataDir, Logf: b.notef,
+		Hosts: b.fullOrShort(defaultFleetSize, 100),
+	}
 }

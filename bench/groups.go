@@ -71,6 +71,7 @@ var groups = []group{
 	{name: "firsthour", measure: measureFirstHour},
 	{name: "cost", fullOnly: true, measure: measureCost},
 	{name: "daily", fullOnly: true, measure: measureDaily},
+	{name: "status-keylime", fullOnly: true, measure: measureStatusWithKeylime},
 	{name: "fleet", measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return measureLifecycle(ctx, b, b.fullOrShort(defaultFleetSize, 100))
 	}},

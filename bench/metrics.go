@@ -120,13 +120,12 @@ var defaultSections = []section{
 		"Logins through OpenBao",
 		"Rate of the tpm method's logins, challenge and login counted as one, ÷ the rate of the other's on the same server, in slices taken in turn. " +
 			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. The difference is the check of the quote's and the login key's signatures, and the strict decoding of both requests. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
-			"The target for raft3 with 16 callers allows for the login key's signature, whose check takes about 2 % of a login's CPU time. " +
 			"The servers keep their data on a disk and write an audit log; servers and callers share the machine. A caller keeps its connection and signs with a key in memory.",
 		[]namedMetric{
 			{"login_over_null_single_c1", atLeast(0.85, "over the null plugin")},
 			{"login_over_null_single_c16", atLeast(0.85, "over the null plugin")},
 			{"login_over_null_raft3_c1", atLeast(0.85, "over the null plugin")},
-			{"login_over_null_raft3_c16", atLeast(0.835, "over the null plugin")},
+			{"login_over_null_raft3_c16", atLeast(0.85, "over the null plugin")},
 			{"login_over_approle_raft3_c16", noTarget("over AppRole with its default service tokens")},
 			{"login_over_cert_raft3_c16", noTarget("over cert auth with its default service tokens")},
 			{"login_over_approle_batch_raft3_c16", noTarget("over AppRole with batch tokens")},
@@ -220,6 +219,7 @@ var defaultSections = []section{
 		"The built `omen` works on 1,000 simulated hosts, with two services each, seven stored certificates per service, and no Keylime. " +
 			"The node has the audit and telemetry settings of the [manual](../docs/production.md). A stub responds to SSH commands. Requests are counted in the audit log, and response bodies at a proxy.\n\n" +
 			"The status timer has the token that the [manual](../docs/monitoring.md#check-the-whole-fleet-on-a-timer) creates. " +
+			"Only `status_cpu_over_reads_keylime` has a fleet with Keylime, in which a simulated host reports all hosts as attested. " +
 			"The polls are those of a real omen-agent and verifier, with 100 attested pull agents that do not change. A larger fleet needs less for each host.",
 		[]namedMetric{
 			{"apply_one_host_requests", atMost(80, "requests of `omen apply NAME`, with no new name")},
@@ -235,6 +235,7 @@ var defaultSections = []section{
 			{"audit_poll_kb", noTarget("kB of a poll for all hosts, 1,440 times a day")},
 			{"status_cpu_over_reads", atMost(2.2, "CPU time of `omen`, OpenBao and the plugin for the status timer ÷ the server's for reading each PKI role and identity")},
 			{"status_cpu_over_reads_secrets", atMost(2.5, "the same when each host has five shared secrets")},
+			{"status_cpu_over_reads_keylime", atMost(2.2, "the same without secrets, when one service of each host is a Keylime agent; the reads include its certificate, whose IP addresses OpenBao does not list")},
 		},
 	},
 	{

@@ -38,6 +38,7 @@ type fleet struct {
 	cluster                               *baotest.Cluster
 	node                                  *baotest.Node
 	hostsWithoutSecrets, hostsWithSecrets []*host
+	hasKeylime                            bool
 }
 
 // enrol sets up the node with the code of "omen init" and "omen apply", and runs one renewal for
@@ -94,7 +95,7 @@ func (f *fleet) newHost(ctx context.Context, name string, vendor *attacker.Vendo
 // apply stores the hosts in OpenBao. It returns the digests of the join document and of its roots.
 func (f *fleet) apply(ctx context.Context, vendor *attacker.Vendor, hosts []*host) (document string, roots []string, err error) {
 	operator := openbao.Connect(ctx)
-	plan, _ := setup.Init(operator, setup.InitOptions{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), PluginInstalled: true})
+	plan, _ := setup.Init(operator, setup.InitOptions{Addresses: f.cluster.Addresses(), VirtualRoots: vendor.PEM(), PluginInstalled: true, Keylime: f.hasKeylime})
 	if err := plan.Execute(); err != nil {
 		return "", nil, fmt.Errorf("omen init: %w", err)
 	}

@@ -32,6 +32,23 @@ type host struct {
 	csr        []byte
 	publicKey  []byte // public key in csr
 	report     report.Report
+
+	// requests holds the certificates that do not use csr and pkiMount, keyed by the elements of profiles.
+	requests map[string]signRequest
+}
+
+// A signRequest is what a host sends to get one certificate.
+type signRequest struct {
+	mount        string
+	csr          []byte
+	hasAddresses bool // whether csr has IP addresses
+}
+
+func (h *host) request(profile string) signRequest {
+	if r, ok := h.requests[profile]; ok {
+		return r
+	}
+	return signRequest{mount: pkiMount, csr: h.csr}
 }
 
 func (h *host) dnsName() string { return h.name + ".example.test" }
@@ -63,10 +80,11 @@ func (h *host) checkIn(ctx context.Context) error {
 		return err
 	}
 	for _, c := range h.report.Certificates {
-		if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole(c.Name)); err != nil {
+		mount := h.request(c.Name).mount
+		if _, err := h.client.ReadPKIRole(ctx, session, mount, h.pkiRole(c.Name)); err != nil {
 			return err
 		}
-		record, err := h.client.LookUpCertificate(ctx, pkiMount, c.Serial)
+		record, err := h.client.LookUpCertificate(ctx, mount, c.Serial)
 		if err != nil {
 			return err
 		}
@@ -117,10 +135,11 @@ func (h *host) renew(ctx context.Context) error {
 }
 
 func (h *host) sign(ctx context.Context, session *bao.Session, profile string) (serial string, err error) {
-	if _, err := h.client.ReadPKIRole(ctx, session, pkiMount, h.pkiRole(profile)); err != nil {
+	request := h.request(profile)
+	if _, err := h.client.ReadPKIRole(ctx, session, request.mount, h.pkiRole(profile)); err != nil {
 		return "", err
 	}
-	signed, err := h.client.Sign(ctx, session, pkiMount, h.pkiRole(profile), h.csr, pkirole.DefaultTTL)
+	signed, err := h.client.Sign(ctx, session, request.mount, h.pkiRole(profile), request.csr, pkirole.DefaultTTL)
 	if err != nil {
 		return "", err
 	}

@@ -189,9 +189,10 @@ func (l *lifecycle) writeFleetFile(ctx context.Context) error {
 // storeExpired fills the storage with the certificates of earlier renewals.
 func (l *lifecycle) storeExpired(ctx context.Context) error {
 	return l.forAllHosts(ctx, "storing earlier certificates", func(ctx context.Context, h *host) error {
-		request := map[string]any{"ttl": "1s", "csr": string(h.csr)}
 		for _, profile := range slices.Repeat(h.profiles, storedPerService-1) {
-			if _, err := l.admin.Logical().WriteWithContext(ctx, pkiMount+"/sign/"+h.pkiRole(profile), request); err != nil {
+			request := h.request(profile)
+			fields := map[string]any{"ttl": "1s", "csr": string(request.csr)}
+			if _, err := l.admin.Logical().WriteWithContext(ctx, request.mount+"/sign/"+h.pkiRole(profile), fields); err != nil {
 				return err
 			}
 		}

@@ -66,7 +66,7 @@ func (t *statusTimer) cpuOverReads(ctx context.Context) (float64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if err := forEach(ctx, t.hosts, t.readRolesAndIdentity); err != nil {
+		if err := forEach(ctx, t.hosts, t.readUnavoidable); err != nil {
 			return 0, err
 		}
 		afterReads, err := load.CPUTime(t.cluster)
@@ -76,18 +76,28 @@ func (t *statusTimer) cpuOverReads(ctx context.Context) (float64, error) {
 		statusSeconds = append(statusSeconds, (own + afterStatus - start).Seconds())
 		readSeconds = append(readSeconds, (afterReads - afterStatus).Seconds())
 	}
-	t.options.Logf("CPU seconds of omen status: %.2f, and of the server for the role and identity reads: %.2f", statusSeconds, readSeconds)
+	t.options.Logf("CPU seconds of omen status: %.2f, and of the server for the unavoidable reads: %.2f", statusSeconds, readSeconds)
 	return load.MedianRatio(statusSeconds, readSeconds), nil
 }
 
-func (t *statusTimer) readRolesAndIdentity(ctx context.Context, _ int, h *host) error {
-	for _, profile := range h.profiles {
-		role, err := t.client.Logical().ReadWithContext(ctx, pkiMount+"/roles/"+h.pkiRole(profile))
+// readUnavoidable reads a host's PKI roles and its identity. It also reads the certificates that have IP
+// addresses, because OpenBao's certificate list omits those addresses.
+func (t *statusTimer) readUnavoidable(ctx context.Context, _ int, h *host) error {
+	var paths []string
+	for _, c := range h.report.Certificates {
+		request := h.request(c.Name)
+		paths = append(paths, request.mount+"/roles/"+h.pkiRole(c.Name))
+		if request.hasAddresses {
+			paths = append(paths, request.mount+"/cert/"+c.Serial)
+		}
+	}
+	for _, path := range paths {
+		found, err := t.client.Logical().ReadWithContext(ctx, path)
 		if err != nil {
 			return err
 		}
-		if role == nil {
-			return fmt.Errorf("the role %s is missing", h.pkiRole(profile))
+		if found == nil {
+			return fmt.Errorf("%s is missing", path)
 		}
 	}
 	id, err := h.tpm.ID()
