@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -99,12 +100,13 @@ func (m *machine) startServer(context.Context) error {
 	m.server = exec.Command("unshare", "--mount", "sh", "-ec",
 		`mount --bind "$0/opt" /opt; mount --bind "$0/var/log" /var/log; exec "$1" server -config="$0/etc/openbao/openbao.hcl"`,
 		m.Root, must.Get(baotest.FindBao())(m.t))
+	m.server.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that its plugin stops with it
 	return m.server.Start()
 }
 
 func (m *machine) stopServer() {
 	if m.server != nil {
-		m.server.Process.Kill()
+		syscall.Kill(-m.server.Process.Pid, syscall.SIGKILL)
 		m.server.Wait()
 		m.server = nil
 	}
