@@ -65,7 +65,7 @@ func TestReportRejectsInvalidTimeZone(t *testing.T) {
 		bao := openbao.Open(t.Context())
 		alarm := map[string]any{"kind": "clock", "level": "critical", "since": since}
 		bao.Apply(openbao.Write(report.Path(fleettest.AuthPath, "a"), openbao.Fields{"version": "v0.3.0", "alarms": []any{alarm}}))
-		if want := fmt.Sprintf("HTTP %d: report has an invalid value in alarms", http.StatusBadRequest); !strings.Contains(fmt.Sprint(bao.Err()), want) {
+		if want := fmt.Sprintf("HTTP %d: report has an unknown field, or a field of the wrong type", http.StatusBadRequest); !strings.Contains(fmt.Sprint(bao.Err()), want) {
 			t.Errorf("%s: %v", since, bao.Err())
 		}
 	}

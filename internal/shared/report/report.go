@@ -187,10 +187,7 @@ func (s Secret) invalid() bool {
 }
 
 func (a Alarm) invalid() bool {
-	// The JSON decoder accepts times that the encoder rejects, such as those with the offset
-	// +24:00.
-	_, err := a.Since.MarshalJSON()
-	return !namePattern.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero() || err != nil
+	return !namePattern.MatchString(a.Kind) || !slices.Contains([]string{"info", "warning", "critical"}, a.Level) || a.Since.IsZero()
 }
 
 // Find returns the certificate with the given name and reports whether it exists. r may be nil.
