@@ -194,6 +194,10 @@ func (s *containerSite) rebootWithSealedKeys() {
 	s.waitForAttestations(s.uuid)
 	s.expect(2, "bao status", "Sealed +true")
 	s.unseal()
+	if token := s.values["ROOT_TOKEN"]; token != "" { // omen-setup keeps root's login only until a reboot
+		s.expect(1, "omen status", "bao login")
+		s.waitForSuccess("bao login -no-print " + token)
+	}
 	s.waitForNoProblems()
 }
 
