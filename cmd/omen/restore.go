@@ -4,7 +4,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -158,10 +157,10 @@ func (o *terminalOperator) AskSecret(question string) (string, error) {
 		defer termsafe.Fprintf(o.stderr, "\n")
 	}
 	secret, err := o.Ask(question + " (will be hidden)")
-	if secret == "" {
-		return "", cmp.Or(err, errors.New("the answer is empty"))
+	if err == nil && secret == "" {
+		return "", errors.New("the answer is empty")
 	}
-	return secret, nil
+	return secret, err
 }
 
 // Confirm asks a question that needs a yes.

@@ -105,7 +105,8 @@ func (s *stagingServer) start(ctx context.Context) (*openbao.Client, error) {
 		return nil, fmt.Errorf("start a temporary OpenBao: %w", err)
 	}
 	running, exited := context.WithCancel(context.WithoutCancel(ctx))
-	s.process, s.ctx = process, running
+	s.process = process
+	s.ctx = running
 	go func() {
 		_ = process.Wait() // the log has the cause
 		exited()
