@@ -28,8 +28,9 @@ type Process struct {
 	spec       Spec // spec.Program identifies the service in the process list
 	runAs      account.Account
 	restarted  bool
-	wasRunning bool   // whether the service ran before the first Restart
-	child      *child // the most recently started process, if any
+	wasRunning bool         // whether the service ran before the first Restart
+	child      *child       // the most recently started process, if any
+	stopping   *termination // nil unless a stop was interrupted
 }
 
 // child is a process that omen-agent started. Its exit field is nil while it runs.
@@ -275,6 +276,9 @@ func (s *Process) Reload(ctx context.Context, reload Reload) error {
 // security label. It never reuses the command line or environment of the old process, because that
 // process controls both.
 func (s *Process) Restart(ctx context.Context) error {
+	if err := s.finishStop(ctx); err != nil {
+		return err
+	}
 	if err := PrepareStart(ctx, s); err != nil {
 		return err
 	}
@@ -309,6 +313,9 @@ func (s *Process) Restore(ctx context.Context) error {
 
 // Stop terminates all processes of the service.
 func (s *Process) Stop(ctx context.Context) error {
+	if err := s.finishStop(ctx); err != nil {
+		return err
+	}
 	running, err := s.findRunning()
 	if err != nil {
 		return err
@@ -322,7 +329,11 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 		if err := s.saveLabel(s.currentLabel(running)); err != nil {
 			return err
 		}
-		if err := stopTree(ctx, running); err != nil {
+		var err error
+		if s.stopping, err = terminate(running); err != nil {
+			return err
+		}
+		if err := s.finishStop(ctx); err != nil {
 			return err
 		}
 		if err := s.checkStopped(); err != nil {
@@ -330,6 +341,18 @@ func (s *Process) stop(ctx context.Context, running []process) error {
 		}
 	}
 	return safefs.IgnoreNotExist(os.Remove(filepath.Join(s.spec.Root, s.spec.PIDFile)))
+}
+
+// finishStop waits for the processes that have been told to stop, if there are any.
+func (s *Process) finishStop(ctx context.Context) error {
+	if s.stopping == nil {
+		return nil
+	}
+	if err := s.stopping.finish(ctx); err != nil {
+		return err
+	}
+	s.stopping = nil
+	return nil
 }
 
 // checkStopped returns an error if a supervisor has started the service again. It ignores other

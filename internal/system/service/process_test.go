@@ -3,6 +3,7 @@
 package service
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -63,6 +64,32 @@ func TestRestartStopsOnlyServiceProcessTree(t *testing.T) {
 	if err := s.Alive(t.Context()); err != nil {
 		t.Error(err)
 	}
+}
+
+// The rollback after a canceled restart must not start the service next to what remains of the old processes.
+func TestRestoreFinishesInterruptedStop(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	s := newTestProcess(t, Spec{Start: []string{installFake(t), "parent", fmt.Sprint(testPort)}, Port: testPort})
+	startManually(t, "", s.spec.Start...)
+	wait.For(t, time.Minute, "the service runs", func() bool { return isListening(testPort) && countIgnoringTerm(t) == 1 })
+	before := fakeProcesses(t)
+
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := s.Restart(canceled); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v, want the cancellation", err)
+	}
+	wait.For(t, time.Minute, "only a process without the port remains", func() bool { return len(fakeProcesses(t)) == 1 })
+
+	must.OK(t, s.Restore(t.Context()))
+	for pid := range fakeProcesses(t) {
+		if _, isOld := before[pid]; isOld {
+			t.Errorf("process %d survived", pid)
+		}
+	}
+	wait.For(t, time.Minute, "the service listens again", func() bool { return isListening(testPort) })
 }
 
 // Stop must wait for a service that is still working after SIGTERM.

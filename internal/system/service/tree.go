@@ -110,32 +110,44 @@ func (t processTree) collect(roots []process) error {
 	return nil
 }
 
-// stopTree terminates the process trees of roots. It sends SIGTERM to every member, because
-// Keylime's parent process ignores the signal. It sends SIGKILL after termGracePeriod, or up to busyGracePeriod
-// later if a member is still handling SIGTERM.
-func stopTree(ctx context.Context, roots []process) error {
+// A termination is a process tree that has received SIGTERM. It remembers the members, because a process
+// that is exiting can still hold its port when no search finds it any more.
+type termination struct {
+	roots   []process
+	members processTree
+}
+
+// terminate sends SIGTERM to the process trees of roots. Every member gets the signal, because
+// Keylime's parent process ignores it.
+func terminate(roots []process) (*termination, error) {
 	members := processTree{}
 	if err := members.collect(roots); err != nil {
-		return err
+		return nil, err
 	}
 	members.signal(unix.SIGTERM)
-	if members.wait(ctx, termGracePeriod) {
+	return &termination{roots: roots, members: members}, nil
+}
+
+// finish waits until all members have exited. It sends SIGKILL after termGracePeriod, or up to busyGracePeriod
+// later if a member is still handling SIGTERM. The caller may call it again after an error.
+func (t *termination) finish(ctx context.Context) error {
+	if t.members.wait(ctx, termGracePeriod) {
 		return nil
 	}
-	if members.terminableProcesses().wait(ctx, busyGracePeriod) && members.wait(ctx, time.Second) {
+	if t.members.terminableProcesses().wait(ctx, busyGracePeriod) && t.members.wait(ctx, time.Second) {
 		return nil
 	}
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("stop process %d: %w", roots[0].pid, err)
+		return fmt.Errorf("stop process %d: %w", t.roots[0].pid, err)
 	}
-	if err := members.collect(roots); err != nil { // include children forked in the meantime
+	if err := t.members.collect(t.roots); err != nil { // include children forked in the meantime
 		return err
 	}
-	members.signal(unix.SIGKILL)
-	if members.wait(ctx, killTimeout) {
+	t.members.signal(unix.SIGKILL)
+	if t.members.wait(ctx, killTimeout) {
 		return nil
 	}
-	return fmt.Errorf("process %d cannot be stopped", roots[0].pid)
+	return fmt.Errorf("process %d cannot be stopped", t.roots[0].pid)
 }
 
 // signal sends a signal to every member whose PID has not been reused.
