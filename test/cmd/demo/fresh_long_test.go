@@ -137,7 +137,7 @@ func TestDemoChangesNothingOnUnsupportedSystems(t *testing.T) {
 	}{
 		{"rm /etc/debian_version", []string{"software TPM", "swtpm_setup", "without apt", "hint: install your distribution's"}},
 		{`printf '#!/bin/sh\necho Python 3.9.2\n' >/usr/bin/python3 && chmod +x /usr/bin/python3`,
-			[]string{"Python 3.9.2 is not supported", "hint: install Python 3.11, 3.12, 3.13 or 3.14", "Ubuntu must be 24.04 or later"}},
+			[]string{"Python 3.9.2 is not supported", "hint: install Python 3.11 to 3.15", "Ubuntu must be 24.04 or later"}},
 	} {
 		s.mustRun(step.prepare)
 		before := s.mustRun(snapshot)
