@@ -35,7 +35,7 @@ const (
 	MaxPCRValue      = 64 // one PCR digest
 	MaxWantedName    = 63
 	TicketSize       = 32
-	SecretSize       = 32 // the challenge's secret or nonce (S in docs/plugin/protocol.md)
+	SecretSize       = 32 // the challenge's secret or nonce (S in attest/PROTOCOL.md)
 )
 
 // Kind specifies how a challenge delivers its secret to the host.

@@ -112,7 +112,7 @@ func (p *Prover) buildLoginRequest(ctx context.Context, claim Claim, challenge *
 	return login, nil
 }
 
-// challengeSecret returns the challenge's secret (S in docs/plugin/protocol.md). A challenge of kind
+// challengeSecret returns the challenge's secret (S in attest/PROTOCOL.md). A challenge of kind
 // "known" contains the secret in plaintext. Otherwise challengeSecret decrypts it with
 // TPM2_ActivateCredential, which requires the EK and AK that the server encrypted it for.
 func (p *Prover) challengeSecret(ctx context.Context, ak tpm.Key, challenge *attest.Challenge) (secret []byte, err error) {

@@ -14,7 +14,7 @@ import (
 type Challenge struct {
 	Kind      attest.Kind
 	AK        *attest.AK
-	Secret    []byte // the challenge's secret (S in docs/plugin/protocol.md)
+	Secret    []byte // the challenge's secret (S in attest/PROTOCOL.md)
 	Selection attest.Selection
 	// TakesUnmeasured makes [Login] accept a quote that covers no PCR. A TPM produces such a quote
 	// if the bank is not active. The caller must check [Quote.Unmeasured], and must reject an

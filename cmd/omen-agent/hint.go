@@ -76,9 +76,9 @@ var ruleHints = map[attest.Rule]string{
 		`. Without fleet.toml, see "Approve a waiting host" in the manual (plugin/auth-method.md)`,
 	attest.RuleUnattested: agent.RestrictionHint,
 	attest.RuleLoginKey: `only root can log in as this host. ` +
-		`If the host has lost its login key, see "Repair a lost login key" in the manual (secrets.md)`,
+		`If the host has lost its login key, see "Repair a lost login key" in the manual (hosts.md)`,
 	attest.RuleHostDisabled: `this host is disabled or quarantined, or its TPM (<TPM ID>) is banned. An operator can see when and why with "omen host <host>". ` +
-		`See "Revoke, repair or remove a host" in the manual (manage-hosts.md)`,
+		`See "Revoke, repair or remove a host" in the manual (hosts.md)`,
 	attest.RuleTicket: "ask the operator for a new ticket. This one has expired, is not for this TPM (<TPM ID>) and role, or was used by another TPM. If you do not know that" +
 		" TPM, tell the operator",
 	attest.RuleNameTaken: "the host name of this ticket is already in use; ask the operator for a ticket with another name",
@@ -90,7 +90,7 @@ var ruleHints = map[attest.Rule]string{
 		" To see the reason, an operator can run \"omen host <host>\" or: bao read auth/tpm/verdict/<host>",
 	attest.RuleEventLogNeeded: "OpenBao keeps requesting the event log. See OpenBao's log for the reason",
 	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. A repaired motherboard can also cause that. " +
-		`See "Revert a VM snapshot, clone a VM or clear a TPM" in the manual (manage-hosts.md)`,
+		`See "Revert a VM snapshot, clone a VM or clear a TPM" in the manual (hosts.md)`,
 	attest.RuleKey: "the role requires keys that stay inside the TPM (require_resident). Set key = \"tpm\" for every certificate of this host." +
 		" The services must support such keys: \"omen-agent status --output json\" lists those that do not under cannot_use_tpm_keys",
 	attest.RuleRole:     "check role in agent.toml. The role does not exist, or the host's record in OpenBao does not list it in roles",

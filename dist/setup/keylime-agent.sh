@@ -3,7 +3,7 @@
 #
 # This file exports the image. omen reaches the hosts and Keylime, in internal/operator/keylimeimage.
 
-by_hand="See \"Install the image on a host\" in $docs/install-keylime.md"
+by_hand="See \"Install the image on a host\" in $docs/install.md"
 tag=$agent_tag
 
 usage() {
@@ -66,7 +66,7 @@ export_image() {
 }
 
 run() {
-	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Export the image\" in $docs/install-keylime.md"
+	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Export the image\" in $docs/install.md"
 	echo "Checking the hosts."
 	outcome=0
 	run_step check-hosts "$@" || outcome=$?

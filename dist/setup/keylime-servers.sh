@@ -4,7 +4,7 @@
 # shellcheck source=/dev/null
 . "$share/setup/keylime-update.sh"
 
-by_hand="See \"Start a new deployment\", \"Check a running site\" and \"Upgrade the servers' images\" in $docs/keylime-containers.md"
+by_hand="See \"Start a new deployment\" in $docs/install.md, \"Check a running site\" in $docs/migrate.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
 tag=$servers_tag
 
 quadlets=/etc/containers/systemd
@@ -79,10 +79,10 @@ check_server() {
 }
 
 check_machine() {
-	[ "$(dpkg --print-architecture)" = amd64 ] || die "Keylime's images exist only for amd64" "see \"Install Keylime from source\" in $docs/install-keylime.md"
-	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Use Docker Compose\" in $docs/keylime-containers.md"
+	[ "$(dpkg --print-architecture)" = amd64 ] || die "Keylime's images exist only for amd64" "see \"Install Keylime from source\" in $docs/install.md"
+	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Use Docker Compose\" in $docs/install.md"
 	[ -e /usr/lib/systemd/system-generators/podman-system-generator ] ||
-		die "this Podman is older than 4.4, and has no Quadlet" "use Debian 13 or Ubuntu 24.04, or see \"Use Docker Compose\" in $docs/keylime-containers.md"
+		die "this Podman is older than 4.4, and has no Quadlet" "use Debian 13 or Ubuntu 24.04, or see \"Use Docker Compose\" in $docs/install.md"
 	check_server keylime_verifier
 	check_server keylime_registrar
 	check_file "$tenant"

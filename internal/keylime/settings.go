@@ -231,6 +231,6 @@ func (p Profile) CheckMainFile(root string) error {
 			return nil
 		}
 	}
-	hint := fmt.Sprintf(`Keylime needs %s in %s or %s. For a new installation, see "Install Keylime" in the manual (install-keylime.md)`, name, ConfigDir, VendorDir)
+	hint := fmt.Sprintf(`Keylime needs %s in %s or %s. For a new installation, see "Install Keylime" in the manual (install.md)`, name, ConfigDir, VendorDir)
 	return errhint.Errorf(hint, "%s: %w", name, ErrNoMainFile)
 }

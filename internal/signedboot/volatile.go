@@ -23,7 +23,7 @@ func volatileOptions() []VolatileOption {
 		return VolatileOption{name, `add "` + pattern + `" to the host's boot_options, which leaves the choice of its image unchecked`, pattern}
 	}
 	return []VolatileOption{
-		{"root", `the host must first boot with a regenerated GRUB configuration; see "Kernel options that always change" in the manual (plugin/auth-method.md)`, "root=LABEL=cloudimg-rootfs"},
+		{"root", `the host must first boot with a regenerated GRUB configuration; see "Kernel options that always change" in the manual (boot-policy.md)`, "root=LABEL=cloudimg-rootfs"},
 		{"ignition.firstboot", "reboot the host" + report, "ignition.firstboot"},
 		recurring("ostree", "ostree=*"),
 		recurring("rootflags", "rootflags=subvol=*.snapshots/*"),

@@ -72,10 +72,10 @@ func TestProtocolLimitsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestErrorKeywordsAreDocumented checks that the reference has a heading for exactly the rules and
+// TestErrorKeywordsAreDocumented checks that Troubleshooting has a heading for exactly the rules and
 // error kinds that can appear in a message.
 func TestErrorKeywordsAreDocumented(t *testing.T) {
-	text := readFile(t, errorsDoc)
+	text := readFile(t, troubleshootingDoc)
 	for _, source := range []struct{ heading, file, typeName string }{
 		{"## Refused logins", "attest/refusal.go", "Rule"},
 		{"## Connection and request errors", "internal/host/bao/error.go", "Kind"},

@@ -11,7 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 )
 
-const protocolDoc = "docs/plugin/protocol.md"
+const protocolDoc = "attest/PROTOCOL.md"
 
 // TestProtocolFieldsAreDocumented checks that every field of a message has a row in the message's
 // section, and that every row describes an existing field.

@@ -24,15 +24,17 @@ const (
 	profilesDoc = "docs/reference/profiles.md"
 	errorsDoc   = "docs/reference/errors.md"
 	metricsDoc  = "docs/reference/metrics.md"
+
+	troubleshootingDoc = "docs/troubleshooting.md"
 )
 
-var update = flag.Bool("update", false, "rewrite the generated pages in docs/reference")
+var update = flag.Bool("update", false, "rewrite the generated pages of the manual")
 
 // TestReferencePagesAreCurrent also fails if a key, profile, rule, check, metric or alert has no
 // description, because the pages cannot be generated then.
 func TestReferencePagesAreCurrent(t *testing.T) {
 	pages := must.Get(refdocs.Generate(repoRoot))(t)
-	names := []string{agentDoc, fleetDoc, profilesDoc, errorsDoc, metricsDoc}
+	names := []string{agentDoc, fleetDoc, profilesDoc, errorsDoc, metricsDoc, troubleshootingDoc}
 	if len(pages) != len(names) {
 		t.Fatalf("%d pages, want %v", len(pages), names)
 	}

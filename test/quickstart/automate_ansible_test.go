@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	ansibleGuide     = "docs/add-hosts.md#add-hosts-with-ansible"
+	ansibleGuide     = "docs/hosts.md#add-hosts-with-ansible"
 	virtualRootsFlag = "--virtual-roots vendor.pem"
 
 	playbookCommand        = "ANSIBLE_PIPELINING=1 ansible-playbook -i inventory omen.yml "

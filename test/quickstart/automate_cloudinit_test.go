@@ -53,7 +53,7 @@ func (e *automationEnv) bootWithUserData(name, userData string) *debianHost {
 
 func TestCloudInitExampleJoins(t *testing.T) {
 	e := newAutomationEnv(t, virtualRootsFlag)
-	const guide = "docs/add-hosts.md#add-hosts-with-cloud-init"
+	const guide = "docs/hosts.md#add-hosts-with-cloud-init"
 	const indent = "      "
 	key := strings.ReplaceAll(e.bao.mustRun("cat omen.asc"), "\n", "\n"+indent)
 	withKey := replacePlaceholder(t, e.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)

@@ -35,7 +35,7 @@ func TestFirstHour(t *testing.T) {
 		path:     "docs/getting-started.md#get-certificates-for-nginx",
 		sections: []string{"1. Point nginx at the certificate", "2. List your hosts", "3. Apply the file"},
 	}
-	withoutSSH := page{path: "docs/add-hosts.md#add-hosts-by-hand", sections: []string{"Add a host without SSH"}, values: map[string]string{}}
+	withoutSSH := page{path: "docs/hosts.md#add-hosts-by-hand", sections: []string{"Add a host without SSH"}, values: map[string]string{}}
 
 	start := time.Now()
 	f.run(t, setup)

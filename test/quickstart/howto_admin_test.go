@@ -159,7 +159,7 @@ func (f *operatedFleet) checkMutualTLSPage(t *testing.T) {
 	runtime.LockOSThread() // the new container is killed when this thread exits
 	database := f.startPostgreSQLHost(t, "web5")
 	database.mustRun("echo " + hostAddress("bao") + " openbao.example.test >>/etc/hosts")
-	f.run(t, page{path: "docs/services.md#get-a-certificate-for-postgresql-grafana-or-any-other-service", sections: []string{"Use a built-in profile"}}, database)
+	f.run(t, page{path: "docs/certificates.md#get-a-certificate-for-postgresql-grafana-or-any-other-service", sections: []string{"Use a built-in profile"}}, database)
 
 	// The client's host needs psql, the client's user and the database's DNS name.
 	image := filepath.Join(f.tools.Module, ".cache/debian-services.tar")
@@ -171,7 +171,7 @@ func (f *operatedFleet) checkMutualTLSPage(t *testing.T) {
 	f.web4.mustRun("ln -s /usr/lib/postgresql/15/bin/psql /usr/bin/ && useradd --system --user-group app")
 	f.web4.mustRun("echo " + hostAddress("web5") + " db.example.test >>/etc/hosts")
 
-	f.run(t, page{path: "docs/services.md#set-up-mutual-tls-mtls-between-two-services"}, database)
+	f.run(t, page{path: "docs/certificates.md#set-up-mutual-tls-mtls-between-two-services"}, database)
 
 	// Both sides must still work after a renewal, and omen-agent must still see the certificates.
 	f.renewAll()

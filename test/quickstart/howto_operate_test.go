@@ -213,7 +213,7 @@ func (f *operatedFleet) checkUninstallPage(t *testing.T) {
 	f.bao.mustRun(`printf '[host.web3.tls-client]\nnames = ["app.example.test"]\nfiles.directory = "/etc/app"\n' >>fleet.toml && omen apply --yes web3`)
 	f.removePackageFirst(t)
 
-	f.runHowTo(t, "docs/manage-hosts.md#uninstall-omen", nil)
+	f.runHowTo(t, "docs/install.md#uninstall-omen", nil)
 	if restored := f.web3.mustRun("cat " + siteKey); restored != original {
 		t.Error("the site's key is not restored")
 	}

@@ -110,7 +110,7 @@ func (f *operatedFleet) checkManageHostsPage(t *testing.T) {
 	runtime.LockOSThread() // the rebooted containers are killed when this thread exits
 	// The replacement of the compromised root has moved the fleet to another mount.
 	f.run(t, page{path: "docs/certificates.md#change-the-names", values: map[string]string{"pki_int": "pki_new_int"}})
-	f.runHowTo(t, "docs/manage-hosts.md#revoke-repair-or-remove-a-host", map[string]func(*pageRun){
+	f.runHowTo(t, "docs/hosts.md#revoke-repair-or-remove-a-host", map[string]func(*pageRun){
 		"newMotherboard": func(*pageRun) { f.web3.rebootWithTPM(hostNumbers["web7"]) },
 		"reinstall": func(*pageRun) {
 			// The previous section has finished, so nginx must run again.

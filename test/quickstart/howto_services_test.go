@@ -93,7 +93,7 @@ func (f *pageFleet) servedCertificate(t *testing.T, host, port, dnsName string) 
 
 // followCustomServiceGuide checks that both services of the guide pick up a renewed certificate.
 func (f *pageFleet) followCustomServiceGuide(t *testing.T, database *debianHost) {
-	f.run(t, page{path: "docs/services.md#get-a-certificate-for-postgresql-grafana-or-any-other-service"}, database)
+	f.run(t, page{path: "docs/certificates.md#get-a-certificate-for-postgresql-grafana-or-any-other-service"}, database)
 
 	before := f.servedCertificate(t, "web3", "8443", "shop.example.test")
 	f.web3.forTest(t).mustRun("omen-agent renew --certificate shop")
@@ -189,7 +189,7 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 	web4 := f.web4.forTest(t)
 	web4.WriteFile("/usr/bin/docker", "#!/bin/sh\necho 'no such container' >&2\nexit 1\n")
 	web4.mustRun("chmod 0755 /usr/bin/docker")
-	f.run(t, page{path: "docs/services.md#get-a-certificate-for-a-docker-or-podman-container", sections: []string{"1. Write a profile for the container", "2. Get the certificate"}})
+	f.run(t, page{path: "docs/certificates.md#get-a-certificate-for-a-docker-or-podman-container", sections: []string{"1. Write a profile for the container", "2. Get the certificate"}})
 	web4.runAndMatch("0", "cd /etc/ssl/omen/store && stat --format='%n %F' store.crt store.key ca.crt",
 		"^store.crt regular file$", "^store.key regular file$", "^ca.crt regular file$")
 }
@@ -198,7 +198,7 @@ func (f *pageFleet) followContainersGuide(t *testing.T) {
 // that a failing script undoes a renewal only if the service lacks the certificate, and that omen-agent
 // starts a service that the script has stopped.
 func (f *pageFleet) followDeployHookGuide(t *testing.T) {
-	f.run(t, page{path: "docs/services.md#run-a-script-after-each-renewal-deploy-hook"})
+	f.run(t, page{path: "docs/certificates.md#run-a-script-after-each-renewal-deploy-hook"})
 
 	web3 := f.web3.forTest(t)
 	const lastRecord = "tail -n 1 /var/log/renewals.log"

@@ -24,7 +24,7 @@ func TestKeylimeHostGuides(t *testing.T) {
 	added := e.addNode("node2")
 
 	var uuid string
-	e.runPage(n, page{path: "docs/manage-hosts.md#add-repair-reinstall-or-remove-a-keylime-host", events: map[string]func(*pageRun){
+	e.runPage(n, page{path: "docs/hosts.md#add-repair-reinstall-or-remove-a-keylime-host", events: map[string]func(*pageRun){
 		"newMotherboard": func(*pageRun) { n.replaceMotherboard() },
 		"reinstall": func(*pageRun) {
 			// The previous section has finished, so the new UUID must have replaced the old one.

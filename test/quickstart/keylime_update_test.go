@@ -39,7 +39,7 @@ func TestSetupUpdatesKeylime(t *testing.T) {
 	s.mustRun(`scp "$BAO_CACERT" keylime:/etc/openbao-ca.pem`)
 	s.servers.mustRun("BAO_ADDR=https://bao.example.test:8200 BAO_CACERT=/etc/openbao-ca.pem BAO_TOKEN=" + s.rootToken + " omen-setup protect && touch before-update")
 	s.values["TAG"] = "v7.99.0"
-	s.follow("docs/keylime-containers.md#upgrade-the-servers-images")
+	s.follow("docs/upgrade.md#upgrade-the-servers-images")
 	s.servers.expect(0, "find /var/lib/omen-backup -newer before-update", `\.zip$`)
 	s.servers.expect(0, "omen-setup keylime-servers && podman ps --format '{{.Image}}'", "verifier:v7.99.0", "registrar:v7.99.0")
 	s.wantAttestedUnderPolicy()
@@ -48,7 +48,7 @@ func TestSetupUpdatesKeylime(t *testing.T) {
 	s.mustRun(`echo 'ssh_user = "admin"' >>fleet.toml`)
 	s.publishAgentImage("v0.2.10")
 	s.expect(1, "cd / && omen-setup keylime-agent --tag v0.2.10 admin@node1", "its runtime policy is unknown")
-	s.follow("docs/install-keylime.md#update-to-a-newer-image")
+	s.follow("docs/upgrade.md#update-to-a-newer-image")
 	s.node.expect(0, "tail -c 8 /proc/$(systemctl show --value -p MainPID keylime_agent)/root/usr/bin/keylime_agent", `^v0\.2\.10$`)
 	s.node.measureAgentImage()
 	s.wantAttestedUnderPolicy()

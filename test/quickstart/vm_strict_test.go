@@ -14,7 +14,7 @@ const (
 	signingGuide  = "docs/reference/keylime.md#sign-the-ima-policy"
 	timerGuide    = "docs/reference/keylime.md#automate-updates"
 	ownFilesGuide = "docs/keylime.md#allow-your-own-files"
-	hookGuide     = "docs/services.md#run-a-script-after-each-renewal-deploy-hook"
+	hookGuide     = "docs/certificates.md#run-a-script-after-each-renewal-deploy-hook"
 )
 
 // strictImage returns Debian 13 with the traits of RHEL that matter to attestation: dracut, a crash

@@ -49,9 +49,18 @@ func Generate(root string) (map[string]string, error) {
 		if err := templates.ExecuteTemplate(&page, path.Base(file), nil); err != nil {
 			return nil, err
 		}
-		pages["docs/reference/"+strings.TrimSuffix(path.Base(file), ".tmpl")] = page.String()
+		pages[pagePath(file)] = page.String()
 	}
 	return pages, nil
+}
+
+// pagePath returns the path of the page that a template generates. Only Troubleshooting is a guide.
+func pagePath(templateFile string) string {
+	name := strings.TrimSuffix(path.Base(templateFile), ".tmpl")
+	if name == "troubleshooting.md" {
+		return "docs/" + name
+	}
+	return "docs/reference/" + name
 }
 
 // cell converts text that may contain code spans to one line of Markdown that is safe in a table.

@@ -41,7 +41,7 @@ Volume=/etc/ssl/omen/store:/certs:ro
 ExecReload=/usr/bin/podman kill --signal=HUP store
 `
 
-// TestContainerReloadsRenewedCertificate checks both methods that docs/services.md
+// TestContainerReloadsRenewedCertificate checks both methods that docs/certificates.md
 // describes for reloading a program in a container: a reload command, and the container's unit.
 // Package test/quickstart runs the guide's "omen apply", because this host was set up manually.
 func TestContainerReloadsRenewedCertificate(t *testing.T) {
@@ -83,7 +83,7 @@ const shopProfileFile = "/etc/omen-agent/programs/store.toml"
 // guideBlocks returns the code blocks of one language in a section of the guide to containers.
 func (h *testHost) guideBlocks(section, language string) (blocks []string) {
 	h.T.Helper()
-	text := must.Get(mdtest.ReadPage("../../docs/services.md#get-a-certificate-for-a-docker-or-podman-container"))(h.T)
+	text := must.Get(mdtest.ReadPage("../../docs/certificates.md#get-a-certificate-for-a-docker-or-podman-container"))(h.T)
 	for _, b := range mdtest.ParseBlocks(string(text)) {
 		if b.Section == section && b.Lang == language {
 			blocks = append(blocks, b.Text)

@@ -83,7 +83,10 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 // manualFiles returns the pages of the manual, with the paths that they have in the source tree, so that
 // their links work. They are not compressed, for the same reason.
 func (b builder) manualFiles() (pages []file, err error) {
-	for _, pattern := range []string{"README.md", "SECURITY.md", "CONTRIBUTING.md", "docs/*.md", "docs/*/*.md", "dist/*.md", "bench/RESULTS.md"} {
+	for _, pattern := range []string{
+		"README.md", "SECURITY.md", "CONTRIBUTING.md", "ARCHITECTURE.md", "attest/PROTOCOL.md",
+		"docs/*.md", "docs/*/*.md", "dist/*.md", "bench/RESULTS.md",
+	} {
 		names, err := fs.Glob(os.DirFS(b.SourceDir), pattern)
 		if err != nil {
 			return nil, err

@@ -66,7 +66,7 @@ func (i *Installer) Plan(ctx context.Context, hosts []*fleet.Host) (changes []Ch
 			return nil, nil, fmt.Errorf("cannot run commands on %s: %w", h.Name, err)
 		}
 		if err := checkHost(found); err != nil {
-			return nil, nil, errhint.Errorf(`omen-setup is only for Debian and Ubuntu hosts without another Keylime agent. See "Install the image on a host" in /usr/share/doc/omen/docs/install-keylime.md`, "%s: %w", h.Name, err)
+			return nil, nil, errhint.Errorf(`omen-setup is only for Debian and Ubuntu hosts without another Keylime agent. See "Install the image on a host" in /usr/share/doc/omen/docs/install.md`, "%s: %w", h.Name, err)
 		}
 		if i.keeps(found) {
 			unchanged = append(unchanged, h.Name)
@@ -154,7 +154,7 @@ func (i *Installer) allowImage(ctx context.Context, c Change, image Image) error
 		i.report(c, "checking the image against "+policy.String())
 		onAdd := func() { i.report(c, "added the image to "+policy.String()) }
 		if err := i.Verifier.Allow(ctx, policy, image.Dir, onAdd); err != nil {
-			return errhint.Errorf(`if you have allowed the image yourself, add --skip-policy. See "Add the image to a runtime policy" in /usr/share/doc/omen/docs/install-keylime.md`,
+			return errhint.Errorf(`if you have allowed the image yourself, add --skip-policy. See "Add the image to a runtime policy" in /usr/share/doc/omen/docs/install.md`,
 				"the image was not installed, because omen cannot allow it in %s: %w", policy, err)
 		}
 	}
@@ -174,7 +174,7 @@ func (i *Installer) checkAttestation(ctx context.Context, c Change) error {
 	}
 	i.report(c, "waiting for new attestations")
 	if err := i.Verifier.AwaitAttestation(ctx, c.agent.UUID); err != nil {
-		return errhint.Errorf(`no later host was changed. To roll back, see "Update to a newer image" in /usr/share/doc/omen/docs/install-keylime.md. For the cause, run: `+termsafe.Command("omen", "host", c.host.Name),
+		return errhint.Errorf(`no later host was changed. To roll back, see "Update to a newer image" in /usr/share/doc/omen/docs/upgrade.md. For the cause, run: `+termsafe.Command("omen", "host", c.host.Name),
 			"the host has the image %s, but attestation does not go on: %w", i.Tag, err)
 	}
 	i.report(c, "attestation goes on")

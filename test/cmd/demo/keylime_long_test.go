@@ -12,7 +12,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-const keylimeServersGuide = "docs/install-keylime.md#install-keylime-from-source"
+const keylimeServersGuide = "docs/install.md#install-keylime-from-source"
 
 // startServersScript starts both servers as their units do, in a private network, and queries them.
 const startServersScript = `set -e

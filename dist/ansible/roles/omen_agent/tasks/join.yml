@@ -40,7 +40,7 @@
       ansible.builtin.debug:
         msg: >-
           The host waits until its login key {{ omen_agent_result.login_key }} is recorded.
-          See "Repair a lost login key" in secrets.md in Omen's manual.
+          See "Repair a lost login key" in hosts.md in Omen's manual.
       when: omen_agent_result.login_key is defined
 
     - name: Show certificates that are installed but not in use
