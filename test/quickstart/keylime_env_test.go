@@ -34,6 +34,8 @@ quarantine = true
 // stateInvalidQuote is the operational_state of an agent that has failed attestation.
 const stateInvalidQuote = 9
 
+const namedPolicyGuide = "docs/reference/runtime-policies.md#maintain-a-policy-by-hand"
+
 // A keylimeEnv wraps the host "bao", which runs OpenBao and Keylime's verifier, registrar and
 // tenant. The operator runs omen on the same host.
 type keylimeEnv struct {

@@ -15,8 +15,9 @@ func TestKeylimeAndQuarantineGuides(t *testing.T) {
 	e.mustRun("chmod +x /mnt/image/usr/bin/true")
 	// A container must not load an IMA policy into this machine's kernel. The VM tests load it.
 	n.mustRun("systemctl mask omen-ima-policy.service")
-	steps := []string{"1. Create the CAs", "2. Describe your hosts", "3. Apply the file", "4. Measure programs", "5. Add a runtime policy", "6. Check whether a host is attested"}
-	e.runPage(n, page{path: "docs/keylime.md#set-up-keylime-with-omen", sections: steps, events: map[string]func(*pageRun){
+	steps := []string{"1. Create the CAs", "2. Describe your hosts", "3. Apply the file", "4. Check whether a host is attested"}
+	e.runPage(n, page{path: "docs/keylime.md#set-up-keylime-with-omen", sections: steps})
+	e.runPage(n, page{path: namedPolicyGuide, sections: []string{"Measure programs", "Add a runtime policy"}, events: map[string]func(*pageRun){
 		"reboot": func(*pageRun) {
 			n.powerOff()
 			n.powerOn()

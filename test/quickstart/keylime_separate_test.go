@@ -99,7 +99,7 @@ func (s *separateSite) assignPolicy() {
 	s.t.Helper()
 	s.servers.WriteFile("/mnt/image/usr/bin/true", fileContent("/usr/bin/true"))
 	s.servers.mustRun("chmod +x /mnt/image/usr/bin/true")
-	s.follow(separateSiteGuide, "5. Add a runtime policy")
+	s.follow(namedPolicyGuide, "Add a runtime policy")
 	s.waitForAttestations(s.uuid)
 }
 

@@ -58,7 +58,7 @@ func (s *site) setUp() {
 	// Frequent polls make the test stricter, because Omen quarantines a host sooner.
 	s.pollFaster()
 	s.follow(quarantineGuide, "Turn on automatic quarantine")
-	s.follow(keylimeGuide, "4. Measure programs", "5. Add a runtime policy", "6. Check whether a host is attested")
+	s.follow(namedPolicyGuide, "Measure programs", "Add a runtime policy")
 	s.follow(requirementGuide, "Turn on require_attestation")
 }
 

@@ -20,7 +20,7 @@ const (
 
 	keylimeGuide     = "docs/keylime.md#set-up-keylime-with-omen"
 	quarantineGuide  = "docs/keylime.md#quarantine-hosts-that-fail-keylime-attestation"
-	updateGuide      = "docs/keylime.md#update-hosts-that-have-a-runtime-policy"
+	updateGuide      = "docs/reference/runtime-policies.md#update-hosts-that-have-a-runtime-policy"
 	requirementGuide = "docs/keylime.md#withhold-secrets-from-unattested-hosts"
 	quickRebootGuide = "docs/reference/keylime.md#a-host-fails-with-imapcr_mismatch-after-a-reboot"
 )

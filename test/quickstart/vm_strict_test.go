@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	signingGuide  = "docs/reference/keylime.md#sign-the-ima-policy"
+	signingGuide  = "docs/reference/runtime-policies.md#sign-the-ima-policy"
 	timerGuide    = "docs/reference/keylime.md#automate-updates"
 	ownFilesGuide = "docs/keylime.md#allow-your-own-files"
 	hookGuide     = "docs/certificates.md#run-a-script-after-each-renewal-deploy-hook"
@@ -59,7 +59,7 @@ func TestStrictServerLife(t *testing.T) {
 func (s *site) setUpWithSignedPolicy() {
 	const doctor = "omen-agent doctor --check keylime-ima --json"
 	s.enrolGuest()
-	s.follow(keylimeGuide, "4. Measure programs")
+	s.follow(namedPolicyGuide, "Measure programs")
 	s.guest.runAndMatch("0", doctor, "installed, but has not been loaded", "Sign the IMA policy")
 	s.guest.runAndMatch("3", "systemctl status --no-pager omen-ima-policy.service", "Active: failed")
 
@@ -69,7 +69,7 @@ func (s *site) setUpWithSignedPolicy() {
 
 	s.pollFaster()
 	s.follow(quarantineGuide, "Turn on automatic quarantine")
-	s.follow(keylimeGuide, "5. Add a runtime policy", "6. Check whether a host is attested")
+	s.follow(namedPolicyGuide, "Add a runtime policy")
 }
 
 func (s *site) wantCrashKernelMeasured() {

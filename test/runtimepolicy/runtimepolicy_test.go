@@ -109,7 +109,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(0, "echo y"+replaceInTerminal, "it lacks 1 digest", "Created")
 	expect(0, "echo n"+replaceInTerminal, "Created") // drops nothing
 
-	expect(0, strings.Replace(guideCommands(t, "docs/keylime.md#remove-old-versions"), "--replace", "--replace --yes", 1), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "stay attested for now", "still run the old versions")
+	expect(0, strings.Replace(guideCommands(t, "docs/reference/runtime-policies.md#remove-old-versions"), "--replace", "--replace --yes", 1), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "stay attested for now", "still run the old versions")
 
 	testExportAndImport(t, expect)
 }

@@ -62,11 +62,11 @@ func TestDocumentedIMAPolicyNeverStopsBoot(t *testing.T) {
 	}
 }
 
-// documentedIMACommand returns the command with which the Keylime guide installs the IMA policy.
+// documentedIMACommand returns the command with which the manual installs the IMA policy.
 func documentedIMACommand(t *testing.T) string {
 	t.Helper()
 	module := must.Get(testnet.FindTools())(t).Module
-	guide := must.Get(os.ReadFile(filepath.Join(module, "docs/keylime.md")))(t)
+	guide := must.Get(os.ReadFile(filepath.Join(module, "docs/reference/runtime-policies.md")))(t)
 	for _, block := range mdtest.ParseBlocks(string(guide)) {
 		if block.Lang != "console" {
 			continue
@@ -77,7 +77,7 @@ func documentedIMACommand(t *testing.T) string {
 			}
 		}
 	}
-	t.Fatalf("docs/keylime.md has no command that installs %s", shippedIMAPolicy)
+	t.Fatalf("docs/reference/runtime-policies.md has no command that installs %s", shippedIMAPolicy)
 	return ""
 }
 

@@ -21,12 +21,12 @@ const (
 	// systemd loads systemdIMAPolicy, and stops the boot if the kernel refuses it.
 	systemdIMAPolicy = "/etc/ima/ima-policy"
 
-	imaPolicyHint         = `the host needs an IMA policy that measures only programs. See "Measure programs" in the manual (keylime.md)`
+	imaPolicyHint         = `the host needs an IMA policy that measures only programs. See "Measure programs" in the manual (reference/runtime-policies.md)`
 	unloadedIMAPolicyHint = "reboot, if you have not done so since you installed the file. " +
 		"Under Secure Boot, the kernels of RHEL, Fedora and openSUSE refuse an unsigned policy: " +
-		`see "Sign the IMA policy" in the manual (reference/keylime.md). This shows whether the kernel has refused it:` + "\n" +
+		`see "Sign the IMA policy" in the manual (reference/runtime-policies.md). This shows whether the kernel has refused it:` + "\n" +
 		"systemctl status --no-pager omen-ima-policy.service"
-	riskyIMAPolicyHint = "a policy in " + omenIMAPolicy + ` is loaded a little later, but never stops the boot. See "Measure programs" in the manual (keylime.md)`
+	riskyIMAPolicyHint = "a policy in " + omenIMAPolicy + ` is loaded a little later, but never stops the boot. See "Measure programs" in the manual (reference/runtime-policies.md)`
 	imaHashHint        = "add ima_hash=sha256 to the kernel's command line, and reboot. " +
 		`If the host has boot = "signed", first add that option to its boot_options in fleet.toml. ` +
 		`With boot = "enforce", accept the new boot state afterwards`
