@@ -31,7 +31,8 @@ func (e *automationEnv) newAnsibleHost() *debianHost {
 	host.writePrivateFile("/root/.ssh/authorized_keys", e.sshKey)
 	host.boot()
 	e.bao.mustRun("ssh-keyscan -t ed25519 web3 >.ssh/known_hosts")
-	e.follow(ansibleGuide, []string{"1. List the hosts", "2. Write the playbook"})
+	e.bao.WriteFile("/root/inventory", "[web]\nweb3\n")
+	e.follow(ansibleGuide, []string{"1. Write the playbook"})
 	return host
 }
 
@@ -62,7 +63,7 @@ func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
 	e.runPlaybook("--check", changedRecapPattern)
 	host.mustRun("test ! -e /etc/apt/sources.list.d/omen.list && test ! -e /usr/bin/omen-agent")
 
-	e.follow(ansibleGuide, []string{"3. Run the playbook"})
+	e.follow(ansibleGuide, []string{"2. Run the playbook"})
 	code := e.placeholders["CODE"]
 	const invocationIDCommand = "systemctl show --property=InvocationID omen-agent-join"
 	invocationID := host.mustRun(invocationIDCommand)
@@ -71,8 +72,8 @@ func TestAnsibleRoleJoinIsIdempotent(t *testing.T) {
 		t.Error("the second run restarted omen-agent-join.service")
 	}
 
-	e.follow(ansibleGuide, []string{"4. Approve each host"}, host)
-	e.waitUntilJoined(host)
+	e.approve(host, code)
+	host.mustRun("omen-agent verify")
 	first := e.servedSerial(host)
 	e.runPlaybook("", unchangedRecapPattern)
 	if e.servedSerial(host) != first {

@@ -59,11 +59,11 @@ func TestCloudInitExampleJoins(t *testing.T) {
 	withKey := replacePlaceholder(t, e.readFile("dist/cloud-init/user-data.yaml"), indent+"PUBLIC_KEY", indent+key)
 	userData := replacePlaceholder(t, withKey, "JOIN_HASH", e.joinHash)
 	e.bao.WriteFile("/root/user-data.yaml", userData)
-	e.follow(guide, []string{"1. List the host", "2. Fill in the user data"})
+	e.follow(guide, []string{"1. Fill in the user data"})
 
 	host := e.bootWithUserData("web3", userData)
-	e.follow(guide, []string{"3. Boot the machine", "4. Approve the host"}, host)
-	e.waitUntilJoined(host)
+	e.follow(guide, []string{"2. Boot the machine"}, host)
+	e.approve(host, e.placeholders["CODE"])
 	e.servedSerial(host)
 
 	failed := e.bootWithUserData("web4", replacePlaceholder(t, withKey, "JOIN_HASH", strings.Repeat("0", 64)))

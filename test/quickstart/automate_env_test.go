@@ -45,6 +45,12 @@ const repositoryNginxConfig = `server {
 }
 `
 
+const automationFleet = `server = "https://bao.example.test:8200"
+
+[host.web3]
+nginx = ["web3.example.test"]
+`
+
 // automationEnv is the setup that the guides for Ansible and cloud-init assume. One host runs
 // OpenBao, the package repository and Ansible.
 type automationEnv struct {
@@ -77,6 +83,8 @@ func newAutomationEnv(t *testing.T, extraFlags string) *automationEnv {
 	bao.mustRun("dpkg --install openbao-plugin-auth-tpm_*.deb omen_*.deb")
 	bao.mustRun("omen init --yes --domain example.test " + extraFlags)
 	e.joinHash = bao.runAndMatch("0", "omen join-command nginx", `^omen-agent join https://bao.example.test:8200 (\S+) nginx$`)
+	e.placeholders["JOIN_HASH"] = e.joinHash
+	bao.WriteFile("/root/fleet.toml", automationFleet)
 	return e
 }
 

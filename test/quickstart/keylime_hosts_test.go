@@ -23,19 +23,26 @@ func TestKeylimeHostGuides(t *testing.T) {
 	oldUUID := e.attestFreshHosts(n, pullFleet)
 	added := e.addNode("node2")
 
-	var uuid string
-	e.runPage(n, page{path: "docs/hosts.md#add-repair-reinstall-or-remove-a-keylime-host", events: map[string]func(*pageRun){
-		"newMotherboard": func(*pageRun) { n.replaceMotherboard() },
+	e.runPage(n, page{path: "docs/hosts.md#add-a-keylime-host-without-ssh"}, added.debianHost)
+	e.runPage(n, page{path: "docs/hosts.md#replace-a-keylime-hosts-tpm", events: map[string]func(*pageRun){
+		"keylimeHostHasNewTPM": func(*pageRun) {
+			n.replaceMotherboard()
+			e.mustRun("omen replace-tpm --yes node1 " + n.mustRun("omen-agent identity | grep -Eo 'sha256-[0-9a-f]{64}' | sed -n 1p"))
+		},
+	}})
+	uuid := n.uuid()
+	e.waitUntilDeleted(oldUUID)
+	e.waitForAttestations(uuid)
+
+	e.runPage(n, page{path: "docs/hosts.md#reinstall-a-keylime-host", events: map[string]func(*pageRun){
 		"reinstall": func(*pageRun) {
-			// The previous section has finished, so the new UUID must have replaced the old one.
-			uuid = n.uuid()
-			e.waitUntilDeleted(oldUUID)
-			e.waitForAttestations(uuid)
 			n.reinstall()
 			e.waitForKeylimeState(n, "given-up")
 		},
-	}}, added.debianHost)
+	}})
 	e.waitForAttestations(uuid)
+
+	e.mustRun("omen remove --yes node2 --revoke")
 	e.waitUntilDeleted(added.uuid())
 	added.powerOff()
 	e.mustRun(`sed -i '/^\[host.node2\]/,$d' fleet.toml`)
