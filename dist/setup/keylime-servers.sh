@@ -4,7 +4,7 @@
 # shellcheck source=/dev/null
 . "$share/setup/keylime-update.sh"
 
-by_hand="See \"Start a new deployment\" in $docs/install.md, \"Check a running site\" in $docs/migrate.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
+by_hand="See \"Start Keylime's servers in containers\" in $docs/install.md, \"Check a running site\" in $docs/migrate.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
 tag=$servers_tag
 
 quadlets=/etc/containers/systemd

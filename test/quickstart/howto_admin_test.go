@@ -141,9 +141,10 @@ func (f *operatedFleet) checkOpenBaoCertificatePage(t *testing.T) {
 	// The page requires new certificates from the reader's CAs.
 	f.bao.mustRun(listenerCertificateFuncs + "new_ca new && issue new new && issue new renewed")
 
-	f.runHowTo(t, "docs/production.md#renew-or-replace-openbaos-tls-certificate", nil,
-		"1. Distribute the new CA", "2. Check that everything is ready", "3. Switch OpenBao", "4. Withdraw the old CA")
+	f.runHowTo(t, "docs/production.md#move-to-another-ca", nil, "1. Distribute the new CA", "2. Check that everything is ready")
 	f.bao.mustRun("echo export BAO_CACERT=/etc/openbao-ca.pem >>.profile")
+	f.run(t, page{path: "docs/production.md#renew-it-with-the-same-ca", values: map[string]string{"renewed": "new"}})
+	f.runHowTo(t, "docs/production.md#4-withdraw-the-old-ca", nil)
 	f.bao.mustRun("ssh web3 cat /etc/omen-agent/joined/openbao-ca.pem | cmp - new-ca.pem")
 	f.web3.mustRun("omen-agent renew")
 

@@ -63,6 +63,14 @@ func TestClusterRestorePage(t *testing.T) {
 	wantServed(t, f.bao.mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
 
+// recoverPeersScript is OpenBao's own recovery by peers.json, to which the manual links.
+const recoverPeersScript = `set -e
+systemctl stop openbao.service
+cd /opt/openbao/data
+printf '[{"id": "%s", "address": "bao2.example.test:8201"}]' "$(cat node-id)" >raft/peers.json
+chown --reference=raft raft/peers.json
+systemctl start openbao.service`
+
 // TestLostQuorumPage loses the active node and one standby. The other standby must keep the hosts and a change
 // that no snapshot has.
 func TestLostQuorumPage(t *testing.T) {
@@ -74,11 +82,10 @@ func TestLostQuorumPage(t *testing.T) {
 	f.bao.mustRun("systemctl kill --signal=KILL openbao.service; systemctl stop openbao.service")
 	standbys[1].mustRun("systemctl kill --signal=KILL openbao.service; systemctl stop openbao.service")
 
-	f.run(t, page{
-		path:   "docs/outages.md#recover-a-cluster-that-has-lost-its-quorum",
-		values: map[string]string{"UNSEAL_KEY": f.bao.unsealKey},
-		events: map[string]func(*pageRun){"survivorListens": func(*pageRun) { survivor.waitForMessage("bao status", "Sealed") }},
-	}, survivor.forTest(t))
+	survivor.mustRun(recoverPeersScript)
+	survivor.waitForMessage("bao status", "Sealed")
+	survivor.mustRun("bao operator unseal " + f.bao.unsealKey)
+	survivor.waitForOutput("bao status", "^HA Mode +active$")
 
 	f.web3.mustRun("omen-agent renew")
 	wantServed(t, root, "web3", "web3.example.test")

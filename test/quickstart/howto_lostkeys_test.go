@@ -13,26 +13,23 @@ func TestLostKeyOrTokenPage(t *testing.T) {
 	bao.mustRun("sed -i '/^ExecStart/i Type=notify' /etc/systemd/system/openbao.service && systemctl daemon-reload") // as in OpenBao's package
 	bao.mustRun("bao secrets enable -path=kv kv-v2")
 	bao.waitForSuccess("bao kv put kv/hosts/web3/shop password=rescued && bao kv put kv/hosts/web3 other=value")
-	f.bao.mustRun("omen-setup protect")
-	bao.mustRun("bao token create -orphan -policy=bao-admin -field=token | bao login -no-print -")
 
-	logInAsRoot := func(r *pageRun) {
-		bao.waitForOutput("bao login "+r.values["NEW_TOKEN"], `^policies +\["root"\]`)
-	}
 	f.runHowTo(t, "docs/outages.md#if-you-have-lost-a-key-or-token", map[string]func(*pageRun){
-		"tokenLost": func(r *pageRun) {
-			logInAsRoot(r)
+		"tokenLost": func(*pageRun) {
 			bao.mustRun("bao token revoke -self") // its file stays, as after a revocation by mistake
 		},
 		"nodeBecomesActive": func(*pageRun) { bao.waitForMessage("bao status", " active") },
-		"logsIn": func(r *pageRun) {
-			logInAsRoot(r)
-			bao.expect(2, "bao read sys/generate-root/attempt")
-		},
 		"keyLost": func(r *pageRun) {
-			bao.mustRun("systemctl restart openbao.service")
-			bao.mustRun(r.expand("bao operator unseal SHARE_1 && bao operator unseal SHARE_2"))
-			logInAsRoot(r)
+			bao.waitForOutput("bao login "+r.values["NEW_TOKEN"], `^policies +\["root"\]`)
+			bao.expect(2, "bao read sys/generate-root/attempt")
+
+			// The page's test of a key must leave that key in use.
+			bao.mustRun("bao operator rotate-keys -init -verify -key-shares=3 -key-threshold=2")
+			bao.mustRun("bao operator rotate-keys -nonce=$(bao read -field=nonce sys/rotate/root/init) " + f.unsealKey)
+			bao.mustRun("bao operator rotate-keys -cancel && systemctl restart openbao.service && bao operator unseal " + f.unsealKey)
+			bao.waitForSuccess("bao scan kv/metadata")
+
+			f.runHowTo(t, "docs/outages.md#before-a-restore-save-newer-secrets", map[string]func(*pageRun){"secretStored": func(*pageRun) {}})
 		},
 		"newServer": func(*pageRun) {
 			key, token := bao.resetOpenBao(openbaoConfig)

@@ -28,7 +28,7 @@ func keylimeRestorePage() page {
 const (
 	// offsiteCopy stands for the other machine with a directory that the test moves.
 	offsiteCopy       = "#!/bin/sh\nmkdir -p /var/tmp/offsite && exec cp \"$1\" /var/tmp/offsite/\n"
-	openbaoDeb        = "/root/openbao_2.7.3_linux_amd64.deb"
+	openbaoDeb        = "/root/openbao_2.7.4_linux_amd64.deb"
 	installServerDebs = "ln -s packages/*_amd64.deb . && dpkg --install openbao_*.deb openbao-plugin-auth-tpm_*.deb omen_*.deb omen-agent_*.deb"
 	secretOnNode      = "cat /run/omen-agent/secrets/shop/password"
 )

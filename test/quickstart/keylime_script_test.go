@@ -44,6 +44,8 @@ func (s *scriptSite) migrate() {
 	s.recordAttestations(testnet.AgentUUID)
 	s.mustRun("sed -i s/BAO_SKIP_VERIFY=true// .profile") // each command of a page reads this file again
 	s.follow("1. Set up OpenBao", "2. Install Keylime's units")
+	units := must.Get(mdtest.ReadPage(filepath.Join(s.tools.Module, "docs/install.md#the-servers-units")))(s.t)
+	s.mustRun("set -e\n" + mdtest.ParseBlocks(string(units))[0].Text)
 	s.mustRun("echo 'export BAO_CACERT=/opt/openbao/tls/tls.crt' >>.profile") // for later shells
 	s.wantEnrolmentToFail()
 	s.follow(checkSection)

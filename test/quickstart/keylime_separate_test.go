@@ -33,7 +33,7 @@ func newSeparateSite(t *testing.T) *separateSite {
 	tools := must.Get(testnet.FindTools())(t)
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
-	bao := newHostFromImage(t, tools, "debian-containers.tar", "bao", openbaoPackage(t)+":/root/openbao_2.7.3_linux_amd64.deb")
+	bao := newHostFromImage(t, tools, "debian-containers.tar", "bao", openbaoPackage(t)+":/root/openbao_2.7.4_linux_amd64.deb")
 	bao.writePrivateFile("/root/.ssh/id_ed25519", private)
 	bao.WriteFile("/root/vendor.pem", string(tpmsim.TestCA(t).PEM()))
 	bao.bootWithPodman()

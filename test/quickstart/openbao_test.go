@@ -44,7 +44,7 @@ func newOpenBaoGuide(t *testing.T) *openbaoGuide {
 	must.OK(t, os.Remove(filepath.Join(g.web.RootDir(), "etc/nginx/conf.d/site.conf")))
 	g.web.boot()
 
-	g.bao = newHost(t, tools, "bao", openbaoPackage(t)+":/root/openbao_2.7.3_linux_amd64.deb")
+	g.bao = newHost(t, tools, "bao", openbaoPackage(t)+":/root/openbao_2.7.4_linux_amd64.deb")
 	g.bao.writePrivateFile("/root/.ssh/id_ed25519", private)
 	g.bao.WriteFile("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
 	g.bao.boot()

@@ -77,7 +77,7 @@ func newMachinesOfQuickStart(t *testing.T) *containerSite {
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
 	bao := newHostFromImage(t, tools, "debian-containers.tar", "bao",
-		openbaoPackage(t)+":/root/openbao_2.7.3_linux_amd64.deb", buildKeylimeImage(t, tools)+":/opt/image.tar")
+		openbaoPackage(t)+":/root/openbao_2.7.4_linux_amd64.deb", buildKeylimeImage(t, tools)+":/opt/image.tar")
 	bao.writePrivateFile("/root/.ssh/id_ed25519", private)
 	bao.WriteFile("/root/tpm-roots.pem", string(tpmsim.TestCA(t).PEM()))
 	bao.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(bao.name)))
