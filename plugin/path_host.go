@@ -102,10 +102,7 @@ func hostResponseFields() map[string]*framework.FieldSchema {
 		Type: framework.TypeMap, Description: "The host's signed boot policy, with the fields enforced, signers and options. Empty if the host has none.",
 	}
 	fields["login_key"] = &framework.FieldSchema{
-		Type: framework.TypeMap, Description: "The host's login key. The field public_key holds a key that an operator has asked for, and default_key any other. " +
-			"A default key has from_login until an operator confirms it, and one_boot while a reboot may end it. For a day after a login without the key, or up to two after a restart, " +
-			"there is also refused_at, and used_since once the key has signed again. The field used_after_other_key means that the key has signed after a refused login that offered another key. " +
-			"A key that an operator has recorded after a refusal has awaits_login until it signs a login. Neither key is set if the key is off. Absent if the host has no key yet.",
+		Type: framework.TypeMap, Description: "The host's login key, with the fields that the path host/<name>/login-key describes. Absent if the host has no key yet.",
 	}
 	fields["last_refusal"] = &framework.FieldSchema{
 		Type: framework.TypeMap, Description: "Why the last login attempt was refused, with the fields at, rule and detail. Empty after a " +

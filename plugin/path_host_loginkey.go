@@ -81,5 +81,14 @@ with the host. The host need not exist yet.
 
 A delete request turns the key off: the host needs none, and its logins record none. To undo
 that, write to host/<name>/login-key/default.
+
+A host's record shows the key in its field login_key. There, public_key holds a key that an
+operator has asked for, and default_key any other key. Neither is set if the key is off. A default
+key has from_login until an operator confirms it, and one_boot while a reboot may end it.
+
+After a login without the key, that field has refused_at for a day, or for up to two days after a
+restart. It has used_since once the key has signed again, and used_after_other_key if the refused
+login had offered another key. A key that an operator has recorded after a refusal has awaits_login
+until it signs a login.
 `
 )

@@ -98,6 +98,8 @@ func (f *operatedFleet) checkRenewIntermediatePage(t *testing.T) {
 	f.web3.mustRun("mkdir -p /etc/cron.hourly") // the image has no cron, and the page runs the job itself
 	f.runHowTo(t, "docs/cas.md#publish-a-certificate-revocation-list-crl", nil)
 	f.runHowTo(t, "docs/cas.md#issue-a-certificate-for-a-printer-or-a-switch", nil)
+	f.runHowTo(t, "docs/cas.md#issue-a-client-certificate-for-a-person", nil)
+	f.bao.mustRun("openssl pkcs12 -export -in ada.pem -out ada.p12 -passout pass:test")
 	f.bao.mustRun("openssl rsa -in printer1.pem -noout && omen audit")
 
 	root := f.bao.mustRun("omen ca --pem")
