@@ -10,21 +10,30 @@ const trustAnyName = "any name"
 // Extras returns the arguments of the host's join command other than program names: secrets, trust,
 // quarantine and Keylime settings.
 func (h *Host) Extras() []program.Extra {
-	return append(BuildExtras(h.Secrets, h.Trust == On, h.TrustAnyName, h.Quarantine == On), KeylimeExtras(h.PushAgent, h.KeylimeSettings)...)
+	settings := ExtraSettings{Secrets: h.Secrets, Trust: h.Trust == On, TrustAnyName: h.TrustAnyName, Quarantine: h.Quarantine == On}
+	return append(settings.Extras(), KeylimeExtras(h.PushAgent, h.KeylimeSettings)...)
 }
 
-// BuildExtras returns the join arguments for secrets, trust and quarantine.
-func BuildExtras(secrets []string, trust, anyName, quarantine bool) (extras []program.Extra) {
-	for _, name := range secrets {
+// ExtraSettings are the settings of a host that have join arguments, apart from Keylime's.
+type ExtraSettings struct {
+	Secrets      []string
+	Trust        bool
+	TrustAnyName bool // has no effect without Trust
+	Quarantine   bool
+}
+
+// Extras returns the join arguments for the settings.
+func (s ExtraSettings) Extras() (extras []program.Extra) {
+	for _, name := range s.Secrets {
 		extras = append(extras, program.Extra{Kind: program.SecretPrefix, Name: name})
 	}
 	switch {
-	case trust && anyName:
+	case s.Trust && s.TrustAnyName:
 		extras = append(extras, program.Extra{Kind: program.TrustAnyName})
-	case trust:
+	case s.Trust:
 		extras = append(extras, program.Extra{Kind: program.Trust})
 	}
-	if quarantine {
+	if s.Quarantine {
 		extras = append(extras, program.Extra{Kind: program.Quarantine})
 	}
 	return extras

@@ -12,16 +12,15 @@ import (
 // recordNeedForCommand adds the host to [Diff.NeedCommand] if waiting cannot get it attested. step writes the
 // host's Keylime settings.
 func (p *hostPlanner) recordNeedForCommand(step *Step, stored keylimestate.Record) {
-	switch {
-	case !p.observed.Keylime.Poll.IsCurrent():
-		return
-	case step.HasWork(), awaitsReset(stored):
-	case awaitsRepair(stored):
-		p.diff.mayBeRepaired = append(p.diff.mayBeRepaired, p.host.Name)
-	default:
+	if !p.observed.Keylime.Poll.IsCurrent() {
 		return
 	}
-	p.diff.NeedCommand = append(p.diff.NeedCommand, p.host.Name)
+	if step.HasWork() || awaitsReset(stored) {
+		p.diff.NeedCommand = append(p.diff.NeedCommand, p.host.Name)
+	} else if awaitsRepair(stored) {
+		p.diff.NeedCommand = append(p.diff.NeedCommand, p.host.Name)
+		p.diff.mayBeRepaired = append(p.diff.mayBeRepaired, p.host.Name)
+	}
 }
 
 // awaitsReset reports whether only "omen enable" or "omen apply HOST" can get a host attested.

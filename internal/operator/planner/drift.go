@@ -91,7 +91,7 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 	dc := &driftCollector{comparison: p.comparison, host: p.host, negatedArgs: negated, joinArgs: append(p.host.JoinArgs(), negated...)}
 	dc.isRestricted = p.staysRestricted()
 	if dc.isRestricted && !p.record.IsBlocked() {
-		dc.addRestrictionDrift(p.observed.Keylime.ForHost(p.name, true))
+		dc.addRestrictionDrift(p.observed.Keylime.ForHost(p.name, hasKeylimeAgent))
 	}
 	if condition.NeedsAssessment(p.record, p.observed.Time) {
 		p.diff.Suspect = append(p.diff.Suspect, p.record)
@@ -99,14 +99,15 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 	switch condition.OfRecord(p.record) {
 	case condition.Blocked:
 		p.diff.Blocked = append(p.diff.Blocked, p.host.Name)
-		dc.addDrift(false, "to see when and why, run: "+termsafe.Command("omen", "host", p.host.Name), "the host is %s", p.record.State)
+		dc.addProblem("to see when and why, run: "+termsafe.Command("omen", "host", p.host.Name), "the host is %s", p.record.State)
 	case condition.NeverLoggedIn:
-		dc.addJoinDrift(false, "the host has not joined yet").Waiting = condition.IsJoining(p.record, p.observed.Time)
+		drift := dc.addJoinProblem("the host has not joined yet")
+		drift.Waiting = condition.IsJoining(p.record, p.observed.Time)
 	case condition.Unreported:
 		p.diff.Unreported = append(p.diff.Unreported, p.host.Name)
 		dc.compareSettings(new(report.Report))
 		if len(p.host.Extras()) > 0 {
-			dc.addJoinDrift(true, "the host has not confirmed the settings %s", strings.Join(program.FormatExtras(p.host.Extras()), " "))
+			dc.addJoinDifference("the host has not confirmed the settings %s", strings.Join(program.FormatExtras(p.host.Extras()), " "))
 		}
 	default:
 		if p.record.Report.Document != "" { // skip hosts whose agent.toml was written by hand
@@ -131,24 +132,40 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 	return dc
 }
 
-func (dc *driftCollector) addDrift(differs bool, hint, format string, args ...any) *Drift {
-	drift := &Drift{Host: dc.host.Name, Problem: fmt.Sprintf(format, args...), Hint: hint, Differs: differs}
+// addProblem records a drift of a host that matches the file, such as an expired certificate.
+func (dc *driftCollector) addProblem(hint, format string, args ...any) *Drift {
+	drift := &Drift{Host: dc.host.Name, Problem: fmt.Sprintf(format, args...), Hint: hint}
 	dc.diff.Drifts = append(dc.diff.Drifts, drift)
 	return drift
 }
 
-func (dc *driftCollector) addJoinDrift(differs bool, format string, args ...any) *Drift {
-	dc.needsJoin = dc.needsJoin || differs
-	drift := dc.addDrift(differs, joinHint(dc.joinArgs), format, args...)
+// addDifference records that the host differs from the file.
+func (dc *driftCollector) addDifference(hint, format string, args ...any) *Drift {
+	drift := dc.addProblem(hint, format, args...)
+	drift.Differs = true
+	return drift
+}
+
+// addJoinProblem records a problem that a join fixes.
+func (dc *driftCollector) addJoinProblem(format string, args ...any) *Drift {
+	drift := dc.addProblem(joinHint(dc.joinArgs), format, args...)
 	drift.JoinArgs = dc.joinArgs
 	dc.fixedByJoin = append(dc.fixedByJoin, drift)
+	return drift
+}
+
+// addJoinDifference records a difference from the file, for which the host has to join again.
+func (dc *driftCollector) addJoinDifference(format string, args ...any) *Drift {
+	dc.needsJoin = true
+	drift := dc.addJoinProblem(format, args...)
+	drift.Differs = true
 	return drift
 }
 
 // addRenewalDrift records a drift that renewing the named certificate fixes.
 func (dc *driftCollector) addRenewalDrift(certificate, hint, format string, args ...any) *Drift {
 	dc.renewals = lists.Union(dc.renewals, certificate)
-	drift := dc.addDrift(true, hint, format, args...)
+	drift := dc.addDifference(hint, format, args...)
 	dc.fixedByRenewal = append(dc.fixedByRenewal, drift)
 	return drift
 }
@@ -192,13 +209,13 @@ func (dc *driftCollector) compareDocument(r *report.Report) {
 			if found.Code == condition.ListenerCAExtra {
 				problem = "was withdrawn, but is still trusted"
 			}
-			dc.addJoinDrift(true, "the listener CA %q (SHA-256 %s) %s", found.CA.Subject.CommonName, x509util.Fingerprint(found.CA), problem)
+			dc.addJoinDifference("the listener CA %q (SHA-256 %s) %s", found.CA.Subject.CommonName, x509util.Fingerprint(found.CA), problem)
 		}
 		if len(conditions) > 0 {
 			return
 		}
 	}
-	dc.addJoinDrift(true, "the host has outdated addresses or CAs for OpenBao")
+	dc.addJoinDifference("the host has outdated addresses or CAs for OpenBao")
 }
 
 // followsRotation reports whether a host can pick up the mount's current roots without joining again.

@@ -21,11 +21,13 @@ func (dc *driftCollector) compareCertificates(r *openbao.Report, roles *rolePlan
 	names := roles.names
 	for _, cert := range dc.host.Certificates() {
 		reported, configured := r.Find(cert.Name)
-		switch installed := dc.observed.InstalledCerts[reported.Serial]; {
-		case !configured:
-			dc.addJoinDrift(true, "%s has no certificate", cert.Name).Condition = condition.ID{Code: condition.Missing, Name: cert.Name}
-		case dc.isWithheld(cert.Name):
-		case installed != nil:
+		if !configured {
+			drift := dc.addJoinDifference("%s has no certificate", cert.Name)
+			drift.Condition = condition.ID{Code: condition.Missing, Name: cert.Name}
+			continue
+		}
+		installed := dc.observed.InstalledCerts[reported.Serial]
+		if installed != nil && !dc.isWithheld(cert.Name) {
 			dc.compareContent(cert, condition.ContentOf(installed), names[cert.Name])
 			dc.compareCommonName(cert.Name, installed, commonNameOf(names[cert.Name]))
 		}
@@ -46,7 +48,7 @@ func (dc *driftCollector) addLeftoverDrift(reported report.Certificate, successo
 	if successor != "" {
 		renewal = "and is renewed until it is removed"
 	}
-	drift := dc.addDrift(true, removalHint(dc.host.Name, reported.Name), "the certificate for %s is still installed, %s", reported.Name, renewal)
+	drift := dc.addDifference(removalHint(dc.host.Name, reported.Name), "the certificate for %s is still installed, %s", reported.Name, renewal)
 	if !dc.options.Prune {
 		return
 	}
@@ -108,29 +110,47 @@ func (dc *driftCollector) checkCertificate(record openbao.Host, reported report.
 }
 
 // addCertificateDrift returns nil for a condition that is no drift.
-func (dc *driftCollector) addCertificateDrift(name string, code condition.Code, state observed.State, isListed bool) (drift *Drift) {
-	switch {
-	case dc.isWithheld(name):
-	case code == condition.Stopped && dc.isRestricted: // the restriction's hint covers the Keylime agent
-	case code == condition.Expired:
-		drift = dc.addDrift(false, statusHint, "the certificate for %s has expired", name)
-	case code == condition.NotServed && state != observed.NotInUse:
-		drift = dc.addDrift(false, statusHint, "the certificate for %s is %s", name, state.Label())
-	case code == condition.NotServed:
-		drift = dc.addDrift(false, statusHint, "%s is not using its certificate", name)
-	case code == condition.Stopped:
-		drift = dc.addDrift(false, "start the service when you need it", "%s is not using its certificate, because it is not running", name)
-	case !isListed: // the plan renews only the certificates in the file
-	case code == condition.Missing:
-		drift = dc.addRenewalDrift(name, statusHint, "%s has no certificate", name)
-		dc.fixedByJoin = append(dc.fixedByJoin, drift) // a join that was rolled back leaves such a report
-	case code == condition.Revoked:
-		drift = dc.addRenewalDrift(name, "the host replaces it at its next check-in. "+renewNowHint, "the certificate for %s is revoked", name)
-	case code == condition.Unrecorded:
-		drift = dc.addRenewalDrift(name, `OpenBao cannot revoke it. To replace it, run "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", name)
-		drift.unrecorded = true
+func (dc *driftCollector) addCertificateDrift(name string, code condition.Code, state observed.State, isListed bool) *Drift {
+	if dc.isWithheld(name) {
+		return nil
 	}
-	return drift
+	switch code {
+	case condition.Expired:
+		return dc.addProblem(statusHint, "the certificate for %s has expired", name)
+	case condition.NotServed:
+		if state != observed.NotInUse {
+			return dc.addProblem(statusHint, "the certificate for %s is %s", name, state.Label())
+		}
+		return dc.addProblem(statusHint, "%s is not using its certificate", name)
+	case condition.Stopped:
+		if dc.isRestricted {
+			return nil // the restriction's hint covers the Keylime agent
+		}
+		return dc.addProblem("start the service when you need it", "%s is not using its certificate, because it is not running", name)
+	default:
+		if !isListed {
+			return nil // the plan renews only the certificates in the file
+		}
+		return dc.addRenewableDrift(name, code)
+	}
+}
+
+// addRenewableDrift returns nil for a condition that a renewal does not fix.
+func (dc *driftCollector) addRenewableDrift(name string, code condition.Code) *Drift {
+	switch code {
+	case condition.Missing:
+		drift := dc.addRenewalDrift(name, statusHint, "%s has no certificate", name)
+		dc.fixedByJoin = append(dc.fixedByJoin, drift) // a join that was rolled back leaves such a report
+		return drift
+	case condition.Revoked:
+		return dc.addRenewalDrift(name, "the host replaces it at its next check-in. "+renewNowHint, "the certificate for %s is revoked", name)
+	case condition.Unrecorded:
+		drift := dc.addRenewalDrift(name, `OpenBao cannot revoke it. To replace it, run "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", name)
+		drift.unrecorded = true
+		return drift
+	default:
+		return nil
+	}
 }
 
 // certificateFacts also reports whether the host has joined, and the file lists the certificate.

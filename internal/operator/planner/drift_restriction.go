@@ -10,6 +10,12 @@ import (
 	"funlab.casa/omen/internal/shared/program"
 )
 
+// The values of the last argument of [keylimestatus.Attestations.ForHost].
+const (
+	hasKeylimeAgent     = true
+	mayLackKeylimeAgent = false
+)
+
 // staysRestricted reports whether OpenBao restricts the host, and the plan does not lift that.
 func (p *hostPlanner) staysRestricted() bool {
 	return p.observed.Keylime.Requirement(p.name).IsRestricted() && !p.endsRequirement()
@@ -21,7 +27,7 @@ func (dc *driftCollector) addRestrictionDrift(a *keylimestatus.Attestation) {
 	if a.Detail != "" {
 		problem += "; " + a.Detail
 	}
-	drift := dc.addDrift(false, strings.TrimSpace(a.Hint+"\n"+a.Command), "%s", problem)
+	drift := dc.addProblem(strings.TrimSpace(a.Hint+"\n"+a.Command), "%s", problem)
 	drift.Persists = true
 	drift.Condition.Code = condition.Unattested
 }

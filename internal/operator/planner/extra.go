@@ -25,7 +25,8 @@ func reportedExtras(r *report.Report) []program.Extra {
 	for _, s := range r.Secrets {
 		secrets = append(secrets, s.Name)
 	}
-	return append(fleet.BuildExtras(secrets, len(r.SystemRoots) > 0, r.TrustsAnyName, r.Quarantines), fleet.KeylimeExtras(r.PushAgent, r.KeylimeSettings)...)
+	reported := fleet.ExtraSettings{Secrets: secrets, Trust: len(r.SystemRoots) > 0, TrustAnyName: r.TrustsAnyName, Quarantine: r.Quarantines}
+	return append(reported.Extras(), fleet.KeylimeExtras(r.PushAgent, r.KeylimeSettings)...)
 }
 
 func isTrust(e program.Extra) bool { return e.Kind == program.Trust || e.Kind == program.TrustAnyName }
@@ -43,16 +44,29 @@ func (c *comparison) checkTrust() {
 	}
 }
 
+// getsNewValue reports whether the file replaces the value of a setting that the host reports.
+func getsNewValue(h *fleet.Host, e program.Extra) bool {
+	if isTrust(e) {
+		return h.Trust == fleet.On
+	}
+	return e.Kind == program.KeylimeSettingPrefix && h.KeylimeSettings[e.Name] != ""
+}
+
 // argsToNegate returns the join arguments, such as "no-trust", that remove settings from a host. The
 // candidates are the settings that the host reports but the file does not list. It warns about each
 // candidate that it leaves in place, unless decideGrants has already warned about it.
 func (c *comparison) argsToNegate(h *fleet.Host, r *report.Report, grants grantPlan) (args []string) {
 	for _, e := range lists.Subtract(reportedExtras(r), h.Extras()...) {
+		if r.Document == "" {
+			continue // the host is configured manually in agent.toml
+		}
+		if getsNewValue(h, e) {
+			continue
+		}
+		if e.Kind == program.PushAgent && !h.ForbidsPushAgent() {
+			continue // it may have been added manually
+		}
 		switch {
-		case r.Document == "": // the host is configured manually in agent.toml
-		case isTrust(e) && h.Trust == fleet.On: // the new trust argument replaces the old one
-		case e.Kind == program.KeylimeSettingPrefix && h.KeylimeSettings[e.Name] != "": // the new value replaces the old one
-		case e.Kind == program.PushAgent && !h.ForbidsPushAgent(): // keep a push agent, which may have been added manually
 		case e.Kind == program.PushAgent || c.shouldRemove(h, e):
 			e.Negated = true
 			args = append(args, e.String())
@@ -108,10 +122,10 @@ func (p *hostPlanner) describeNewTrust(step *Step) {
 // Fixing such a drift requires a new join.
 func (dc *driftCollector) compareExtras(r *report.Report, negated []string) {
 	if missing := lists.Subtract(dc.host.Extras(), reportedExtras(r)...); len(missing) > 0 {
-		dc.addJoinDrift(true, "the host is not configured with %s", strings.Join(program.FormatExtras(missing), ", "))
+		dc.addJoinDifference("the host is not configured with %s", strings.Join(program.FormatExtras(missing), ", "))
 	}
 	for _, arg := range negated {
-		dc.addJoinDrift(true, "the host is still configured with %s", strings.TrimPrefix(arg, program.NegationPrefix))
+		dc.addJoinDifference("the host is still configured with %s", strings.TrimPrefix(arg, program.NegationPrefix))
 	}
 }
 

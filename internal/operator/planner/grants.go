@@ -30,7 +30,8 @@ func (c *comparison) grantRules(host string, grants ...program.Extra) (text stri
 // that has the path of a grant but different content, because an operator wrote that rule.
 func (p *hostPlanner) currentGrants() []program.Extra {
 	policy, _ := openbao.ParseRules(p.basePolicy()) // an invalid policy has no managed rules
-	return lists.Filter(fleet.BuildExtras(SecretsInPolicy(policy, p.name), false, false, true), func(e program.Extra) bool { return hasRules(policy, p.grantRules(p.name, e)) })
+	possible := fleet.ExtraSettings{Secrets: SecretsInPolicy(policy, p.name), Quarantine: true}
+	return lists.Filter(possible.Extras(), func(e program.Extra) bool { return hasRules(policy, p.grantRules(p.name, e)) })
 }
 
 // SecretsInPolicy returns the sorted names of the secrets below kv/data/hosts/HOST for which policy
@@ -55,7 +56,8 @@ func (g grantPlan) lost() []program.Extra { return lists.Subtract(g.before, g.af
 // decideGrants determines which grants the host has after the plan. The host keeps grants that the
 // file does not list, unless shouldRemove returns true for them.
 func (p *hostPlanner) decideGrants() grantPlan {
-	grants := grantPlan{before: p.currentGrants(), after: fleet.BuildExtras(p.host.Secrets, false, false, p.host.Quarantine == fleet.On)}
+	wanted := fleet.ExtraSettings{Secrets: p.host.Secrets, Quarantine: p.host.Quarantine == fleet.On}
+	grants := grantPlan{before: p.currentGrants(), after: wanted.Extras()}
 	for _, e := range grants.lost() {
 		if !p.shouldRemove(p.host, e) {
 			grants.after = append(grants.after, e)

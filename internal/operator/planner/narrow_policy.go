@@ -27,7 +27,8 @@ func (p *hostPlanner) narrowPolicy(policy renderedPolicy, roles *rolePlan, grant
 		switch {
 		case slices.Contains(r.Capabilities, "deny"):
 			continue
-		case slices.Contains(roles.withdrawn, p.observed.Roles[rolePathOf(r)]): // the role stays, so the rule must go
+		case slices.Contains(roles.withdrawn, p.observed.Roles[rolePathOf(r)]):
+			allowed = "" // the role stays, so the rule must go
 		case p.isRoleRule(r): // the role decides what it signs, and these rules mark it as managed
 			allowed = pkiRoleRules(rolePathOf(r))
 		case p.isReportRule(r):

@@ -62,8 +62,10 @@ func (p *hostPlanner) losesEarlierMounts() bool { return p.options.Prune && p.ha
 // them. If the rules stay, it adds a warning instead.
 func (p *hostPlanner) describeEarlierMounts(v visit, now, afterJoin *Step) {
 	roles := strings.Join(p.earlierRoles, ", ")
+	if roles == "" {
+		return
+	}
 	switch {
-	case roles == "":
 	case !p.options.Prune:
 		p.warnAboutAccess(`can still use an earlier CA through %s. To remove that, run "omen apply --prune"`, roles)
 	case p.losesEarlierMounts():
@@ -109,12 +111,14 @@ func (o *Observed) EarlierRolePaths(h *fleet.Host) (paths []string) {
 		mount, role, _ := strings.Cut(r.Path, "/roles/")
 		owner, name, _ := strings.Cut(role, ".")
 		_, isCertificate := program.CertificateByName(name)
-		switch {
-		case !isCertificate:
-		case owner != h.Name && owner != h.PreviousName:
-		case slices.Contains(o.Mounts(), mount):
-		case mayBeConfiguredByHand(h, record, name) && !GrantsRole(rules, o.MountOf(name)+"/roles/"+role):
-		case GrantsRole(rules, r.Path):
+		isOwn := owner == h.Name || owner == h.PreviousName
+		if !isCertificate || !isOwn || slices.Contains(o.Mounts(), mount) {
+			continue
+		}
+		if mayBeConfiguredByHand(h, record, name) && !GrantsRole(rules, o.MountOf(name)+"/roles/"+role) {
+			continue
+		}
+		if GrantsRole(rules, r.Path) {
 			paths = lists.Union(paths, r.Path)
 		}
 	}

@@ -52,17 +52,18 @@ func (p *hostPlanner) describeServices(step *Step, v visit, roles *rolePlan) {
 			isRenewed = true
 		}
 		gainsNames := slices.ContainsFunc(roles.added, func(added CertificateNames) bool { return added.Certificate == cert.Name })
+		isInstalled := reported.Serial != ""
 		switch {
-		case reported.Serial == "" && action != "":
-			step.announce(aboutServices, "%s: %s, or start it if it is stopped", cert.Name, action)
-		case reported.Serial == "":
-		case !isRenewed && gainsNames && action != "": // a prune has taken its role, and kept its files
-			step.announce(aboutServices, "%s: renew, and %s, if the certificate has missed a change", cert.Name, action)
-		case !isRenewed:
 		case action == "":
-			step.announce(aboutServices, "%s: renew", cert.Name)
-		default:
+			if isInstalled && isRenewed {
+				step.announce(aboutServices, "%s: renew", cert.Name)
+			}
+		case !isInstalled:
+			step.announce(aboutServices, "%s: %s, or start it if it is stopped", cert.Name, action)
+		case isRenewed:
 			step.announce(aboutServices, "%s: renew, and %s", cert.Name, action)
+		case gainsNames: // a prune has taken its role, and kept its files
+			step.announce(aboutServices, "%s: renew, and %s, if the certificate has missed a change", cert.Name, action)
 		}
 	}
 	if p.host.PushAgent && (renewsKeylime || slices.Contains(v.renewals, program.PushAgentName)) {
@@ -112,13 +113,13 @@ func describeReload(c *config.Certificate, set settings.Set) string {
 			service = cmp.Or(c.Service.Unit, service)
 		}
 	}
+	reloadsByUnit := c.Service.Action == config.ActionReload && len(c.Service.Reload) == 0 && c.Service.Signal == ""
 	switch {
 	case !c.HasService() || c.Service.Action == config.ActionNone:
 		return ""
 	case len(c.Service.Reload) > 0 && !c.ReloadsByProfile():
 		return "reload " + service + " with " + c.Service.Reload[0]
-	case c.Service.Action != config.ActionReload, len(c.Service.Reload) > 0, c.Service.Signal != "":
-	case !c.IsBuiltIn(): // only the host knows whether the unit has ExecReload=
+	case reloadsByUnit && !c.IsBuiltIn(): // only the host knows whether the unit has ExecReload=
 		return "reload " + service + " (by a restart, if it cannot reload)"
 	}
 	return cmp.Or(c.Service.Action, config.ActionRestart) + " " + service

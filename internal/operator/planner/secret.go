@@ -74,6 +74,7 @@ func (c *comparison) checkSecrets() {
 		for _, name := range h.Secrets {
 			from := fleet.HostSecretPath(h.PreviousName, name)
 			to := fleet.HostSecretPath(h.Name, name)
+			isRenamed := c.observed.nameOf(h) != h.Name
 			switch {
 			case c.observed.KV == openbao.KVMissing:
 				c.Add(h.LineOf("secrets"), KVMissingHint, "%s has secrets, but there is no KV mount at kv/", h.Name)
@@ -81,11 +82,10 @@ func (c *comparison) checkSecrets() {
 			case c.observed.KV == openbao.KVVersion1:
 				c.Add(h.LineOf("secrets"), KVUpgradeHint, "%s has secrets, but the KV mount at kv/ has version 1 instead of 2", h.Name)
 				return
-			case c.observed.nameOf(h) == h.Name: // the plan does not rename the host
-			case c.observed.SecretStates[from].HasValue && c.observed.isKnownMissing(to):
+			case isRenamed && c.observed.SecretStates[from].HasValue && c.observed.isKnownMissing(to):
 				c.Add(h.LineOf("was"), termsafe.Command("bao", "kv", "get", "-format=json", "-field=data", "kv/"+from)+" | "+termsafe.Command("bao", "kv", "put", "kv/"+to, "-"),
 					"%s would lose the secret %s. Copy it to the new host name first", h.Name, name)
-			case c.observed.mayLoseSecret(h, name):
+			case isRenamed && c.observed.mayLoseSecret(h, name):
 				c.Add(h.LineOf("was"), "log in with a token that may read kv/subkeys/hosts/*, which reveals no values",
 					"cannot tell whether %s would lose the secret %s when it is renamed", h.Name, name)
 			}
@@ -117,15 +117,15 @@ func (dc *driftCollector) addSecretDrift(name string, code condition.Code, state
 	switch code {
 	case condition.SecretWithoutValue:
 		if path, hint := DeletedSecret(dc.observed.SecretStates, dc.host.Name, name); path != "" {
-			return dc.addDrift(false, hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
+			return dc.addProblem(hint, "the secret %s has no value, because the latest version of %s was deleted", name, path)
 		}
 		source := "the host reads it from kv/" + fleet.HostSecretPath(dc.host.Name, name) + ", or else from kv/" + fleet.SharedSecretPath(name)
-		return dc.addDrift(false, source+`. See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`, "the secret %s has no value yet", name)
+		return dc.addProblem(source+`. See "Store the secret" in /usr/share/doc/omen/docs/secrets.md`, "the secret %s has no value yet", name)
 	case condition.SecretUnusable:
-		return dc.addDrift(false, statusHint, "the host cannot use the secret %s", name)
+		return dc.addProblem(statusHint, "the host cannot use the secret %s", name)
 	case condition.SecretServiceFault:
-		return dc.addDrift(false, statusHint, "the secret %s is %s", name, state.Label())
+		return dc.addProblem(statusHint, "the secret %s is %s", name, state.Label())
 	default:
-		return dc.addDrift(false, `the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
+		return dc.addProblem(`the host fetches it within ten minutes. To fetch it now, run "omen-agent secrets" on the host`, "the host has not fetched the secret %s", name)
 	}
 }
