@@ -64,7 +64,7 @@ func (f *Fleet) AttestedHosts() []*Host {
 }
 
 // parseKeylimeSetting parses one of the keys "attest", "require_attestation", "agent_version" and "push_agent".
-func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hint string) {
+func (h *Host) parseKeylimeSetting(key string, v value) *badValue {
 	text, isString := v.asString()
 	switch key {
 	case "attest":
@@ -74,8 +74,10 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 			h.Attest = On
 			h.Policy = text
 		}
-		return h.Attest != Unset, "invalid value for attest",
-			`use true, false or the name of a runtime policy, such as "base" (up to 80 letters, digits, dots, hyphens and underscores)`
+		if h.Attest == Unset {
+			return &badValue{"invalid value for attest", `use true, false or the name of a runtime policy, such as "base" (up to 80 letters, digits, dots, hyphens and underscores)`}
+		}
+		return nil
 	case "require_attestation":
 		h.RequireAttestation = v.asSwitch()
 		h.AttestationLimit = DefaultAttestationLimit
@@ -83,16 +85,22 @@ func (h *Host) parseKeylimeSetting(key string, v value) (valid bool, message, hi
 			h.RequireAttestation = On
 			h.AttestationLimit = limit
 		}
-		return h.RequireAttestation != Unset, "invalid value for require_attestation", `use true, false or a duration of up to 90d, such as "6h"`
+		if h.RequireAttestation == Unset {
+			return &badValue{"invalid value for require_attestation", `use true, false or a duration of up to 90d, such as "6h"`}
+		}
+		return nil
 	case "agent_version":
 		if err := program.CheckAgentVersion(text); err != nil {
-			return false, err.Error(), program.AgentVersionHint
+			return &badValue{err.Error(), program.AgentVersionHint}
 		}
 		h.AgentVersion = text
-		return true, "", ""
+		return nil
 	default:
 		h.PushAgent = v.asSwitch() == On
-		return v.asSwitch() != Unset, "invalid value for push_agent", "use true or false"
+		if v.asSwitch() == Unset {
+			return &badValue{"invalid value for push_agent", "use true or false"}
+		}
+		return nil
 	}
 }
 

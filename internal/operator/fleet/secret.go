@@ -16,16 +16,19 @@ func HostSecretPath(host, name string) string { return "hosts/" + host + "/" + n
 // path if it has no host-specific secret of that name.
 func SharedSecretPath(name string) string { return "shared/" + name }
 
-func (h *Host) parseSecrets(v value) (valid bool, message, hint string) {
-	names, valid := v.asStrings()
+func (h *Host) parseSecrets(v value) *badValue {
+	names, isList := v.asStrings()
 	for _, name := range names {
 		if err := program.CheckSecretName(name); err != nil {
-			return false, err.Error(), program.SecretNameHint
+			return &badValue{err.Error(), program.SecretNameHint}
 		}
 	}
 	h.Secrets = slices.Compact(slices.Sorted(slices.Values(names)))
 	if len(h.Secrets) > program.MaxSecrets {
-		return false, fmt.Sprintf("more than %d secrets", program.MaxSecrets), "put several keys into one secret"
+		return &badValue{fmt.Sprintf("more than %d secrets", program.MaxSecrets), "put several keys into one secret"}
 	}
-	return valid, "secrets is not a list of names", `use secrets = ["NAME"]`
+	if !isList {
+		return &badValue{"secrets is not a list of names", `use secrets = ["NAME"]`}
+	}
+	return nil
 }
