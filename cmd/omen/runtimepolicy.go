@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/runtimepolicy"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -44,8 +45,8 @@ func (*createPolicyCommand) Help() string {
 	return `Stores a new policy in Keylime's verifier that allows the programs, libraries, kernels and modules in the
 sources. To use the policy, put its name into a host's attest setting.
 
-Run it on the tenant's host, because it needs keylime-policy and the tenant's certificate. It trusts the
-sources, so never take them from an attested host.`
+Run it on the tenant's host, because it needs the tenant's certificate. --ima-key also needs keylime-policy.
+The command trusts the sources, so never take them from an attested host.`
 }
 
 // Run creates the policy.
@@ -88,8 +89,9 @@ func (*addToPolicyCommand) Help() string {
 them. Earlier versions stay allowed, attestation continues, and no failed attestation is cleared. The
 command waits until the verifier uses the new policy, which takes up to twice its quote_interval.
 
-Run it on the tenant's host, because it needs keylime-policy and the tenant's certificate. It also needs
-dpkg-deb or rpm. It does not check the signatures of packages, so never take them from an attested host.`
+Run it on the tenant's host, because it needs the tenant's certificate. A package also needs dpkg-deb or rpm,
+and --ima-key needs keylime-policy. The command does not check the signatures of packages, so never take
+them from an attested host.`
 }
 
 // Run extends the policy.
@@ -168,10 +170,10 @@ func printPolicyReport(w io.Writer, r runtimepolicy.Report) {
 		extent = "a part of the"
 	}
 	termsafe.Fprintf(w, "Runtime policy %q lacks %d of %d entries in %s host's unverified IMA log.\n", r.Policy, len(r.Missing), r.Entries, extent)
-	if slices.ContainsFunc(r.Missing, func(m runtimepolicy.Missing) bool { return m.Name == runtimepolicy.BootAggregate }) {
+	if slices.ContainsFunc(r.Missing, func(m allowlist.Missing) bool { return m.Name == allowlist.BootAggregate }) {
 		termsafe.Fprintf(w, "%s\n", bootAggregateHint)
 	}
 }
 
 const bootAggregateHint = `boot_aggregate changes with the kernel and the firmware. If you trust this boot, add its digest or exclude the entry: ` +
-	`see "Install a new kernel" in /usr/share/doc/omen/docs/keylime.md`
+	`see "Install a new kernel" in /usr/share/doc/omen/docs/reference/runtime-policies.md`

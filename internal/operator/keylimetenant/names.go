@@ -7,19 +7,12 @@ import (
 	"maps"
 	"slices"
 
-	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/util/lists"
 )
 
 // Policies lists the names of all runtime policies.
 func (t *Tenant) Policies(ctx context.Context) ([]string, error) {
-	var response struct {
-		Results struct {
-			Names []string `json:"runtimepolicy names"`
-		}
-	}
-	err := t.session.Do(ctx, keylimeapi.Request{Path: "/allowlists/", Limit: maxResponseSize}, &response)
-	return response.Results.Names, err
+	return t.session.Policies(ctx)
 }
 
 // NamedPolicies lists the runtime policies, apart from those that the verifier stores under the UUID of one agent.

@@ -13,16 +13,8 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// The verifier loads a pull agent's runtime policy when it schedules the next quote, so that quote is checked
-// against the policy as it was one quote_interval earlier. It loads a push agent's policy for each attestation.
-const (
-	// quotesUntilReload is two, because the verifier loads the policy just before it stores the count of a quote.
-	quotesUntilReload = 2
-	// maxRetryDelay exceeds the verifier's longest default delay before it retries an unreachable agent.
-	maxRetryDelay = 40 * time.Second
-	// reloadTimeout exceeds the time after which an agent of a stalled verifier no longer counts as attested.
-	reloadTimeout = 15 * time.Minute
-)
+// reloadTimeout exceeds the time after which an agent of a stalled verifier no longer counts as attested.
+const reloadTimeout = 15 * time.Minute
 
 // AwaitReload waits until the verifier checks all Keylime agents against the policies that it has stored now.
 func (t *Tenant) AwaitReload(ctx context.Context) error { return awaitReload(ctx, t.verifier.Agents) }
@@ -40,7 +32,7 @@ func awaitReload(ctx context.Context, listAgents func(context.Context) (map[stri
 			waiting = maps.Clone(current)
 		}
 		maps.DeleteFunc(waiting, func(uuid string, first keylimeapi.AgentStatus) bool {
-			return !mayHaveOldPolicy(first, current[uuid], time.Since(start))
+			return !keylimeapi.MayHaveOldPolicy(first, current[uuid], time.Since(start))
 		})
 		if len(waiting) == 0 {
 			return nil
@@ -53,17 +45,4 @@ func awaitReload(ctx context.Context, listAgents func(context.Context) (map[stri
 			return context.Cause(ctx)
 		}
 	}
-}
-
-// mayHaveOldPolicy reports whether the verifier may still request a quote that it scheduled before the agent
-// had the status first. current is the zero value if the agent has been deleted.
-func mayHaveOldPolicy(first, current keylimeapi.AgentStatus, elapsed time.Duration) bool {
-	isAddedAgain := current.Count < first.Count
-	switch {
-	case current.Push, isAddedAgain, current.Count >= first.Count+quotesUntilReload:
-		return false
-	case current.Verdict == keylimeapi.VerdictRetrying, current.Verdict == keylimeapi.VerdictPending:
-		return elapsed < maxRetryDelay
-	}
-	return current.Verdict == keylimeapi.VerdictAttested
 }

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testca"
 	"funlab.casa/omen/internal/testutil/testenv"
@@ -120,7 +121,7 @@ func TestClientKeyMayBeInTPM(t *testing.T) {
 	}
 }
 
-func fetchLog(t *testing.T) Log {
+func fetchLog(t *testing.T) keylimeapi.Log {
 	t.Helper()
 	tenant := must.Get(Open(t.Context()))(t)
 	defer tenant.Close()
@@ -132,7 +133,7 @@ func TestLargePullLogIsComplete(t *testing.T) {
 	want := strings.Repeat("x", 1<<20+1)
 	f.responses["/v2.2/agents/a"] = fmt.Sprintf(`{"results": {"operational_state": 9, "ip": "127.0.0.1", "port": %s, "mtls_cert": %q}}`, f.port, f.chain)
 	f.responses["/v2.2/quotes/integrity"] = `{"results": {"ima_measurement_list": "` + want + `"}}`
-	if got := fetchLog(t); got != (Log{Text: want}) {
+	if got := fetchLog(t); got != (keylimeapi.Log{Text: want}) {
 		t.Errorf("got %d bytes, and the gap %q", len(got.Text), got.Gap)
 	}
 }

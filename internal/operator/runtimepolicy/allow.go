@@ -5,6 +5,7 @@ package runtimepolicy
 import (
 	"context"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/util/errhint"
 )
@@ -37,8 +38,8 @@ func (c *change) allow(ctx context.Context) (Result, error) {
 	if err == nil || c.existing == nil {
 		return result, err
 	}
-	if enforced, parseErr := parseEnforced(c.existing); parseErr == nil && enforced.allows(c.wanted) {
-		return Result{Policy: c.name, Total: len(enforced.files)}, nil
+	if enforced, parseErr := allowlist.ParseEnforced(c.existing); parseErr == nil && c.wanted.isAllowedBy(enforced) {
+		return Result{Policy: c.name, Total: len(enforced.Files)}, nil
 	}
 	return result, err
 }
@@ -55,5 +56,5 @@ func awaitVerifier(ctx context.Context) error {
 // Checksums lists the programs of a source in the format of sha256sum, for [Allow] on another machine.
 func Checksums(ctx context.Context, source string) ([]byte, error) {
 	list, err := readSources(ctx, []string{source})
-	return list.encode(), err
+	return list.Encode(), err
 }

@@ -5,6 +5,8 @@ package runtimepolicy
 import (
 	"encoding/base64"
 	"testing"
+
+	"funlab.casa/omen/internal/keylime/allowlist"
 )
 
 func signedPolicy(policy string) string {
@@ -13,7 +15,7 @@ func signedPolicy(policy string) string {
 
 func TestFixedPolicyIsAcceptedOnlyIfItAllowsEverything(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
-	files := allowlist{{path: "/a", digest: "01"}: true, {path: "/opt/b", digest: "02"}: true}
+	files := allowlist.List{{Path: "/a", Digest: "01"}: true, {Path: "/opt/b", Digest: "02"}: true}
 	const both = `{"digests": {"/a": ["01"], "/opt/b": ["02"]}}`
 	for name, tc := range map[string]struct {
 		policy   string
@@ -38,7 +40,7 @@ func TestFixedPolicyIsAcceptedOnlyIfItAllowsEverything(t *testing.T) {
 
 func TestPolicyOfUnknownNameNeedsEveryPolicyToAllow(t *testing.T) {
 	verifier := fakeVerifier{"new": `{"digests": {"/a": ["01"]}}`, "old": `{"digests": {"/a": ["02"]}}`}
-	wanted := rules{files: allowlist{{path: "/a", digest: "01"}: true}}
+	wanted := rules{files: allowlist.List{{Path: "/a", Digest: "01"}: true}}
 	for _, tc := range []struct {
 		names []string
 		want  bool
@@ -51,15 +53,15 @@ func TestPolicyOfUnknownNameNeedsEveryPolicyToAllow(t *testing.T) {
 
 func TestPathIsUnlistedOnlyIfNoRuleMayAllowIt(t *testing.T) {
 	for name, tc := range map[string]struct {
-		policy            rules
+		policy            allowlist.Policy
 		isListed, isKnown bool
 	}{
-		"listed":      {policy: rules{files: allowlist{{path: "/opt/hook"}: true}}, isListed: true, isKnown: true},
-		"excluded":    {policy: rules{excludes: []string{"/opt/"}}, isListed: true, isKnown: true},
-		"unlisted":    {policy: rules{files: allowlist{{path: "/opt/other"}: true}}, isKnown: true},
-		"signing key": {policy: rules{keys: []string{"key"}}},
+		"listed":      {policy: allowlist.Policy{Files: allowlist.List{{Path: "/opt/hook"}: true}}, isListed: true, isKnown: true},
+		"excluded":    {policy: allowlist.Policy{Excludes: []string{"/opt/"}}, isListed: true, isKnown: true},
+		"unlisted":    {policy: allowlist.Policy{Files: allowlist.List{{Path: "/opt/other"}: true}}, isKnown: true},
+		"signing key": {policy: allowlist.Policy{Keyring: `{"pubkeys": ["a2V5"]}`}},
 	} {
-		if got, err := tc.policy.listsPath("/opt/hook"); got != tc.isListed || (err == nil) != tc.isKnown {
+		if got, err := listsPath(tc.policy, "/opt/hook"); got != tc.isListed || (err == nil) != tc.isKnown {
 			t.Errorf("%s: got %t, %v", name, got, err)
 		}
 	}

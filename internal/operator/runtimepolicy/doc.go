@@ -3,9 +3,9 @@
 // Package runtimepolicy creates, extends, checks, exports and imports Keylime runtime policies for
 // "omen runtime-policy".
 //
-// The package only lists the programs in trusted images, package files and lists of checksums.
-// keylime-policy builds the policy, and package keylimetenant stores it in the verifier. No
-// digest ever comes from an attested host, because a compromised host would report its own malware.
+// It takes programs only from trusted images, package files and lists of checksums. Package allowlist
+// encodes the policy, and package keylimetenant stores it in the verifier. No digest ever comes from an
+// attested host, because a compromised host would report its own malware.
 //
 // Start reading at [Create], [Allow], [Check] and [Export].
 package runtimepolicy

@@ -4,50 +4,37 @@ package runtimepolicy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
-	"slices"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // This file reads what the verifier's policies allow, and changes nothing.
 
-// parseEnforced is like parsePolicy, but also reads a signed policy.
-func parseEnforced(text []byte) (rules, error) {
-	var envelope struct{ Payload []byte }
-	if err := json.Unmarshal(text, &envelope); err != nil {
-		return rules{}, err
-	}
-	if len(envelope.Payload) > 0 {
-		text = envelope.Payload
-	}
-	return parsePolicy(text)
-}
-
-func readEnforced(ctx context.Context, tenant policyStore, name string) (rules, error) {
+func readEnforced(ctx context.Context, tenant policyStore, name string) (allowlist.Policy, error) {
 	text, err := tenant.Policy(ctx, name)
 	if err != nil {
-		return rules{}, err
+		return allowlist.Policy{}, err
 	}
-	r, err := parseEnforced(text)
+	policy, err := allowlist.ParseEnforced(text)
 	if err != nil {
-		return rules{}, fmt.Errorf("cannot read the runtime policy %q: %w", name, err)
+		return allowlist.Policy{}, fmt.Errorf("cannot read the runtime policy %q: %w", name, err)
 	}
-	return r, nil
+	return policy, nil
 }
 
-// allows reports whether r lists or excludes each file of wanted, and has its exclusions and keys.
-func (r rules) allows(wanted rules) bool {
-	m, _ := newMatcher(r) // an exclusion that omen cannot evaluate allows nothing
-	for file := range wanted.files {
-		if m.rejection("ima-ng", "sha256", file, "") != "" {
+// isAllowedBy reports whether a policy lists or excludes each of the files, and has the exclusions and keys.
+func (r rules) isAllowedBy(policy allowlist.Policy) bool {
+	m, _ := allowlist.NewMatcher(policy) // an exclusion that omen cannot evaluate allows nothing
+	for file := range r.files.WithoutMarkers() {
+		if !policy.Files[file] && !m.Excludes(file.Path) {
 			return false
 		}
 	}
-	return r.checkIncludes(rules{excludes: wanted.excludes, keys: wanted.keys}) == nil
+	return len(lists.Subtract(r.excludes, policy.Excludes...)) == 0 && hasKeys(policy, r.keys)
 }
 
 // CheckAllAllow returns an error unless every named policy in the verifier allows the programs of a source.
@@ -78,7 +65,7 @@ func checkEachAllows(ctx context.Context, tenant policyStore, names []string, wa
 		if err != nil {
 			return err
 		}
-		if !policy.allows(wanted) {
+		if !wanted.isAllowedBy(policy) {
 			return fmt.Errorf("runtime policy %q lacks some of the programs", name)
 		}
 	}
@@ -97,15 +84,15 @@ func ListsPath(ctx context.Context, name, path string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return policy.listsPath(path)
+	return listsPath(policy, path)
 }
 
-func (r rules) listsPath(path string) (bool, error) {
-	m, warnings := newMatcher(r)
-	if m.paths[path] || slices.ContainsFunc(m.patterns, func(p *regexp.Regexp) bool { return p.MatchString(path) }) {
+func listsPath(policy allowlist.Policy, path string) (bool, error) {
+	m, warnings := allowlist.NewMatcher(policy)
+	if m.Covers(path) {
 		return true, nil
 	}
-	if len(r.keys) > 0 || len(warnings) > 0 {
+	if len(policy.Keys()) > 0 || len(warnings) > 0 {
 		return false, errors.New("the policy has rules that omen cannot evaluate")
 	}
 	return false, nil

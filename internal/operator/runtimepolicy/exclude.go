@@ -9,49 +9,24 @@ import (
 	"strings"
 	"unicode"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/util/errhint"
 )
-
-// BootAggregate is the name of the first entry of a log, which differs between hosts and kernels.
-const BootAggregate = "boot_aggregate"
-
-// bootAggregate is the exclusion of [BootAggregate].
-const bootAggregate = BootAggregate + "$"
-
-// toolExcludes maps each tool that runs files under random names to their exclusion. Only root can
-// write to these directories. The files in dist/ima make mkinitramfs and dracut use them.
-var toolExcludes = map[string]string{
-	"/usr/sbin/dpkg-preconfigure": `/var/cache/debconf/tmp\.ci/[^/]+\.config\.\w{6}$`,
-	"/usr/sbin/mkinitramfs":       `/var/cache/mkinitramfs_\w{6}/scripts/[^/]+/[^/]+$`,
-	"/usr/bin/dracut":             `/var/cache/dracut\.\w+/initramfs/`,
-}
 
 // publicPrefixes are the beginnings of names that every user can give to a program.
 var publicPrefixes = []string{"/tmp/", "/var/tmp/", "/var/crash/", "/dev/shm/", "/dev/mqueue/", "/run/lock/", "/run/user/", "memfd:", "/memfd:"}
 
-// neededExcludes returns the exclusions for the tools in the list.
-func (l allowlist) neededExcludes() (patterns []string) {
-	for e := range l {
-		if pattern, ok := toolExcludes[e.path]; ok {
-			patterns = append(patterns, pattern)
-		}
-	}
-	slices.Sort(patterns)
-	return slices.Compact(patterns)
-}
-
 // excludesFor returns the exclusions that a policy gains with the added files. A policy that
 // [Create] did not make gains none, because its author has chosen what to exclude.
-func (r rules) excludesFor(added allowlist) []string {
-	if !slices.Contains(r.excludes, bootAggregate) {
+func excludesFor(policy allowlist.Policy, added allowlist.List) []string {
+	if !slices.Contains(policy.Excludes, allowlist.BootAggregateExclusion) {
 		return nil
 	}
-	return added.neededExcludes()
+	return added.ToolExcludes()
 }
 
-// checkExclude rejects a pattern that could let every user run any program.
+// checkExclude rejects a pattern that could let every user run any program, or that the verifier cannot use.
 func checkExclude(pattern string) error {
-	// keylime-policy reads one pattern per line, and trims it.
 	if strings.ContainsFunc(pattern, unicode.IsSpace) || strings.ContainsFunc(pattern, unicode.IsControl) {
 		return errhint.Errorf(`write "_" for a space, as the IMA log does`, "the exclusion %q contains white space or a control character", pattern)
 	}
@@ -66,5 +41,31 @@ func checkExclude(pattern string) error {
 				"the exclusion %q may match in %s, where every user can create programs", pattern, public)
 		}
 	}
+	if !isPortablePattern(pattern) {
+		return errhint.Errorf(`use only characters, classes such as [a-z] or \w, groups, repetitions and "$". Put a backslash before a literal "{" or "["`,
+			"the exclusion %q has syntax that the verifier rejects or reads differently", pattern)
+	}
 	return nil
+}
+
+// These are the parts of the syntax that Go's and Python's regular expressions have in common.
+const (
+	escapeSyntax     = `\\(?:[^A-Za-z0-9]|x[0-9A-Fa-f]{2})`
+	shorthandSyntax  = `\\[dDsSwW]`
+	classSyntax      = `\[\^?\]?(?:[^\\\[\]]|` + escapeSyntax + `|` + shorthandSyntax + `)*\]`
+	atomSyntax       = `[^\\\[({|^$*+?]|` + escapeSyntax + `|` + shorthandSyntax + `|` + classSyntax // includes the end of a group
+	repetitionSyntax = `(?:[*+?]|\{\d+(?:,\d*)?\})\??`
+	groupStartSyntax = `\((?:\?[ims]*:)?`
+)
+
+var (
+	portablePattern = regexp.MustCompile(`^(?:(?:` + atomSyntax + `)(?:` + repetitionSyntax + `)?|` + groupStartSyntax + `|[|^$]|\\[AbB])*$`)
+	// shorthandRange matches a class such as [\w-.], in which Python sees an invalid range.
+	shorthandRange = regexp.MustCompile(`\[\^?\]?(?:[^\\\]]|\\.)*` + shorthandSyntax + `-[^\]]`)
+)
+
+// isPortablePattern reports whether Python accepts a pattern that Go accepts. The verifier stores a policy with an
+// invalid exclusion, but then ignores all its exclusions, which fails every host.
+func isPortablePattern(pattern string) bool {
+	return portablePattern.MatchString(pattern) && !shorthandRange.MatchString(pattern)
 }

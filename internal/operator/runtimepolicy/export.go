@@ -4,7 +4,6 @@ package runtimepolicy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -110,17 +110,10 @@ func syncDir(path string) error {
 // without a policy. An import must not bring it back: if that agent were then added with a policy file, the
 // verifier would silently use the placeholder instead.
 func isPlaceholder(text []byte) bool {
-	const (
-		emptyListGenerator = 1    // RUNTIME_POLICY_GENERATOR.EmptyAllowList in Keylime
-		maxSize            = 4096 // saves parsing a large policy
-	)
-	var policy struct{ Meta struct{ Generator int } }
-	if len(text) > maxSize || json.Unmarshal(text, &policy) != nil || policy.Meta.Generator != emptyListGenerator {
+	const maxSize = 4096 // saves parsing a large policy
+	if len(text) > maxSize {
 		return false
 	}
-	r, err := parsePolicy(text)
-	if err != nil || r.hasDeviceMapper {
-		return false
-	}
-	return len(r.files)+len(r.buffers)+len(r.excludes)+len(r.keys)+len(r.ignoredKeyrings) == 0
+	policy, err := allowlist.ParsePolicy(text)
+	return err == nil && policy.IsPlaceholder()
 }

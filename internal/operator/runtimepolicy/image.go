@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -16,7 +17,7 @@ import (
 //
 // "keylime-policy --rootfs" would skip /var, which has dpkg's maintainer scripts, and every program
 // that root does not own. It would also ignore files that it cannot read.
-func (l allowlist) addImage(ctx context.Context, dir string) error {
+func addImage(ctx context.Context, list allowlist.List, dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
@@ -36,7 +37,7 @@ func (l allowlist) addImage(ctx context.Context, dir string) error {
 		case !item.Type().IsRegular():
 			return nil
 		}
-		return l.addImageFile(root, name)
+		return addImageFile(list, root, name)
 	})
 }
 
@@ -56,7 +57,7 @@ func checkImage(root *os.Root) error {
 	return err
 }
 
-func (l allowlist) addImageFile(root *os.Root, name string) error {
+func addImageFile(list allowlist.List, root *os.Root, name string) error {
 	file, err := root.Open(name)
 	if err != nil {
 		return err
@@ -66,6 +67,9 @@ func (l allowlist) addImageFile(root *os.Root, name string) error {
 	if err != nil {
 		return err
 	}
-	_, err = l.addIfProgram(file, info.Mode(), "/"+name)
-	return err
+	digest, err := allowlist.HashProgram("/"+name, info.Mode(), file)
+	if err != nil || digest == "" {
+		return err
+	}
+	return list.Add(digest, "/"+name)
 }

@@ -13,6 +13,7 @@ import (
 	"reflect"
 	"strings"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/util/bom"
@@ -83,19 +84,19 @@ func listExport(dir string) (names []string, err error) {
 	return names, nil
 }
 
-func readExported(dir, name string) ([]byte, rules, error) {
+func readExported(dir, name string) ([]byte, allowlist.Policy, error) {
 	path := filepath.Join(dir, name+exportSuffix)
 	if !isPortableName(name) {
-		return nil, rules{}, fmt.Errorf("read %s: %q is not a policy name", path, name)
+		return nil, allowlist.Policy{}, fmt.Errorf("read %s: %q is not a policy name", path, name)
 	}
-	text, err := safefs.ReadFile(path, maxOutputSize)
+	text, err := safefs.ReadFile(path, maxInputSize)
 	if err != nil {
-		return nil, rules{}, fmt.Errorf("read %s: %w", path, err)
+		return nil, allowlist.Policy{}, fmt.Errorf("read %s: %w", path, err)
 	}
 	text = bom.Decode(text)
-	saved, err := parseEnforced(text)
+	saved, err := allowlist.ParseEnforced(text)
 	if err != nil {
-		return nil, rules{}, fmt.Errorf("%s is not a complete runtime policy: %w", path, err)
+		return nil, allowlist.Policy{}, fmt.Errorf("%s is not a complete runtime policy: %w", path, err)
 	}
 	return text, saved, nil
 }
@@ -158,17 +159,17 @@ func isSameJSON(a, b []byte) bool {
 }
 
 // describeReplacement returns the warnings for replacing the verifier's policy with a saved one.
-func describeReplacement(name string, existing []byte, saved rules) []string {
+func describeReplacement(name string, existing []byte, saved allowlist.Policy) []string {
 	warnings := []string{fmt.Sprintf("the verifier has a different runtime policy %q", name)}
-	current, err := parseEnforced(existing)
+	current, err := allowlist.ParseEnforced(existing)
 	if err != nil {
 		return append(warnings, "omen cannot compare that policy with the file: "+err.Error())
 	}
-	if lost := saved.checkIncludes(current); lost != nil {
+	if lost := saved.CheckIncludes(current); lost != nil {
 		warnings = append(warnings, fmt.Sprintf("the file allows less: %v. Hosts that run those programs can fail attestation. After a replacement, check each host with: %s",
 			lost, termsafe.Command("omen", "runtime-policy", "check", name, "HOST")))
 	}
-	if gained := current.checkIncludes(saved); gained != nil {
+	if gained := current.CheckIncludes(saved); gained != nil {
 		warnings = append(warnings, fmt.Sprintf("the verifier's policy allows less: %v. A replacement allows those programs again", gained))
 	}
 	return warnings

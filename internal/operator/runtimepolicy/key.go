@@ -4,29 +4,36 @@ package runtimepolicy
 
 import (
 	"bytes"
-	"crypto"
-	"crypto/ecdsa"
-	"crypto/rsa"
+	"context"
 	"crypto/x509"
-	"encoding/hex"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
+	"strings"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const maxKeySize = 64 << 10
 
-// readKey returns the public key in a certificate or key file, in DER. keylime-policy only logs a
-// file that it cannot use, so the caller must look for the key in the resulting policy.
-func readKey(file string) ([]byte, error) {
-	data, err := safefs.ReadFile(file, maxKeySize)
+// A signingKey is a public key for IMA file signatures.
+type signingKey struct {
+	der  string
+	file []byte // as the operator has passed it, because a certificate determines the key's ID
+}
+
+func readKey(file string) (signingKey, error) {
+	content, err := safefs.ReadFile(file, maxKeySize)
 	if err != nil {
-		return nil, err
+		return signingKey{}, err
 	}
+	data := content
 	if block, rest := pem.Decode(data); block != nil && !bytes.Contains(rest, []byte("-----BEGIN")) {
 		data = block.Bytes
 	}
@@ -35,48 +42,83 @@ func readKey(file string) ([]byte, error) {
 	}
 	key, err := x509.ParsePKIXPublicKey(data)
 	if err != nil {
-		return nil, errors.New("not a single certificate or public key in PEM or DER format")
+		return signingKey{}, errors.New("not a single certificate or public key in PEM or DER format")
 	}
-	return x509.MarshalPKIXPublicKey(key)
+	der, err := x509.MarshalPKIXPublicKey(key)
+	return signingKey{der: string(der), file: content}, err
 }
 
-func copyKeyFile(source, target string) error {
-	data, err := safefs.ReadFile(source, maxKeySize)
+// hasKeys reports whether a policy has each of the keys.
+func hasKeys(policy allowlist.Policy, keys []signingKey) bool {
+	have := policy.Keys()
+	return !slices.ContainsFunc(keys, func(key signingKey) bool { return !slices.Contains(have, key.der) })
+}
+
+// extendKeyring returns a policy's keyring with the keys. keylime-policy adds them, because the verifier finds a key
+// by an ID that Keylime derives from it.
+func extendKeyring(ctx context.Context, policy allowlist.Policy, keys []signingKey) (string, error) {
+	if hasKeys(policy, keys) {
+		return policy.Keyring, nil
+	}
+	// keylime-policy refuses a base policy without a file.
+	base := allowlist.Policy{Keyring: policy.Keyring}
+	text, err := allowlist.Policy{Keyring: policy.Keyring, Files: allowlist.List{{Path: "/", Digest: strings.Repeat("0", 64)}: true}}.Encode()
 	if err != nil {
-		return err
+		return "", err
 	}
-	return os.WriteFile(target, data, 0o600)
+	if text, err = runKeylimePolicy(ctx, text, keys); err != nil {
+		return "", err
+	}
+	extended, err := allowlist.ParsePolicy(text)
+	if err != nil {
+		return "", fmt.Errorf("read the output of keylime-policy: %w", err)
+	}
+	// keylime-policy only logs a key that it cannot use.
+	if !hasKeys(extended, keys) || extended.CheckIncludes(base) != nil {
+		return "", errors.New("keylime-policy has left out a signing key")
+	}
+	return extended.Keyring, nil
 }
 
-// parseKeyring returns the keys in a policy's verification-keys. Like Keylime, it finds no keys in
-// a value that has another format.
-func parseKeyring(text string) (keys []string) {
-	var keyring struct{ Pubkeys [][]byte }
-	if json.Unmarshal([]byte(text), &keyring) != nil {
-		return nil
+// runKeylimePolicy adds keys to the JSON of a policy.
+//
+// Python evaluates parts of Keylime's logging configuration, which the user keylime may own, so the program
+// gets an empty configuration. With /dev/null, Keylime would fall back to /etc/keylime.
+//
+// If the program runs in a container, the tenant's script mounts only OMEN_TENANT_DIR, so every file must
+// be in that directory.
+func runKeylimePolicy(ctx context.Context, policy []byte, keys []signingKey) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "omen-runtime-policy-")
+	if err != nil {
+		return nil, err
 	}
-	for _, key := range keyring.Pubkeys {
-		keys = append(keys, string(key))
+	defer func() { _ = os.RemoveAll(dir) }()
+	logging := filepath.Join(dir, "logging.conf")
+	input := filepath.Join(dir, "base.json")
+	output := filepath.Join(dir, "policy.json")
+	files := map[string][]byte{logging: nil, input: policy}
+	args := []string{"create", "runtime", "--output", output, "--base-policy", input}
+	for i, key := range keys {
+		file := filepath.Join(dir, fmt.Sprintf("key-%d", i))
+		files[file] = key.file
+		args = append(args, "--add-ima-signature-verification-key="+file)
 	}
-	return keys
-}
-
-// acceptsSignature reports whether one of the policy's keys has signed a file's SHA-256 digest.
-func (r rules) acceptsSignature(hexDigest, hexSignature string) bool {
-	const headerSize = 9 // type, version, hash algorithm, key ID and length
-	digest, digestErr := hex.DecodeString(hexDigest)
-	signature, signatureErr := hex.DecodeString(hexSignature)
-	if digestErr != nil || signatureErr != nil || len(signature) <= headerSize {
-		return false
-	}
-	return slices.ContainsFunc(r.keys, func(der string) bool {
-		key, _ := x509.ParsePKIXPublicKey([]byte(der)) // an invalid key accepts nothing
-		switch key := key.(type) {
-		case *rsa.PublicKey:
-			return rsa.VerifyPKCS1v15(key, crypto.SHA256, digest, signature[headerSize:]) == nil
-		case *ecdsa.PublicKey:
-			return ecdsa.VerifyASN1(key, digest, signature[headerSize:])
+	for file, content := range files {
+		if err := os.WriteFile(file, content, 0o600); err != nil {
+			return nil, err
 		}
-		return false
-	})
+	}
+	command := exec.CommandContext(ctx, "keylime-policy", args...)
+	command.Env = append(os.Environ(), "KEYLIME_LOGGING_CONFIG="+logging, "OMEN_TENANT_DIR="+dir)
+	if printed, err := command.CombinedOutput(); err != nil {
+		return nil, explainMissingTool(fmt.Errorf("keylime-policy: %w", termsafe.WithOutput(err, lastLines(string(printed)))))
+	}
+	return safefs.ReadFile(output, maxInputSize)
+}
+
+// lastLines returns the end of a Python program's output, which has the cause of a failure. The very last line is
+// often only a summary.
+func lastLines(output string) string {
+	lines := strings.Split(strings.TrimSpace(output), "\n")
+	return strings.Join(lines[max(0, len(lines)-3):], "\n")
 }

@@ -6,15 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
+	"time"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -23,6 +22,13 @@ type Inputs struct {
 	Sources  []string // .deb files, .rpm files, lists in sha256sum format, and root file systems
 	Excludes []string // regular expressions for the paths that are not checked
 	KeyFiles []string // certificates or public keys for IMA file signatures
+}
+
+// rules is the content of [Inputs].
+type rules struct {
+	files    allowlist.List
+	excludes []string
+	keys     []signingKey
 }
 
 // Result describes a stored policy.
@@ -58,14 +64,13 @@ type policyStore interface {
 
 // A change is one write of a policy.
 type change struct {
-	tenant   policyStore
-	name     string
-	keyFiles []string
-	wanted   rules                         // from the inputs
-	confirm  func(warnings []string) error // see [Replace]
+	tenant  policyStore
+	name    string
+	wanted  rules
+	confirm func(warnings []string) error // see [Replace]
 
-	existing []byte // JSON of the policy that is overwritten, or nil
-	before   rules  // parsed from existing
+	existing []byte           // JSON of the policy that is overwritten, or nil
+	before   allowlist.Policy // parsed from existing
 }
 
 func runChange(ctx context.Context, name string, in Inputs, apply func(*change, context.Context) (Result, error)) (Result, error) {
@@ -81,7 +86,7 @@ func runChange(ctx context.Context, name string, in Inputs, apply func(*change, 
 		return Result{}, err
 	}
 	defer tenant.Close()
-	return apply(&change{tenant: tenant, name: name, keyFiles: in.KeyFiles, wanted: wanted}, ctx)
+	return apply(&change{tenant: tenant, name: name, wanted: wanted}, ctx)
 }
 
 func (in Inputs) read(ctx context.Context) (r rules, err error) {
@@ -96,7 +101,7 @@ func (in Inputs) read(ctx context.Context) (r rules, err error) {
 		if err != nil {
 			return r, fmt.Errorf("read %s: %w", file, err)
 		}
-		r.keys = append(r.keys, string(key))
+		r.keys = append(r.keys, key)
 	}
 	r.files, err = readSources(ctx, in.Sources)
 	return r, err
@@ -109,18 +114,34 @@ func checkName(name string) error {
 	return nil
 }
 
+// basePolicy returns the start of each new policy, which allows no program.
+func basePolicy() allowlist.Policy {
+	return allowlist.Policy{Excludes: []string{allowlist.BootAggregateExclusion}}
+}
+
+// addTo returns a policy that also has the rules.
+func (r rules) addTo(ctx context.Context, policy allowlist.Policy) (_ allowlist.Policy, err error) {
+	policy.Excludes = lists.Union(policy.Excludes, slices.Concat(excludesFor(policy, r.files), r.excludes)...)
+	policy.Files = policy.Files.Union(r.files)
+	policy.Keyring, err = extendKeyring(ctx, policy, r.keys)
+	return policy, err
+}
+
 func (c *change) create(ctx context.Context) (Result, error) {
 	if len(c.wanted.files) == 0 {
 		return Result{}, errors.New("the sources contain no programs")
 	}
-	c.wanted.excludes = slices.Concat([]string{bootAggregate}, c.wanted.files.neededExcludes(), c.wanted.excludes)
-	result := c.result(c.wanted)
+	after, err := c.wanted.addTo(ctx, basePolicy())
+	if err != nil {
+		return Result{}, err
+	}
+	result := c.result(after)
 	if len(result.Warnings) > 0 {
 		if err := c.confirm(result.Warnings); err != nil {
 			return Result{}, err
 		}
 	}
-	return result, c.store(ctx, nil, c.wanted)
+	return result, c.store(ctx, after)
 }
 
 func (c *change) replace(ctx context.Context) (Result, error) {
@@ -144,97 +165,76 @@ func (c *change) add(ctx context.Context) (Result, error) {
 	if err := c.loadExisting(ctx); err != nil {
 		return Result{}, err
 	}
-	c.wanted.excludes = slices.Concat(c.before.excludesFor(c.wanted.files), c.wanted.excludes)
-	merged := c.before.merge(c.wanted)
-	if c.before.checkIncludes(c.wanted) == nil {
-		return c.result(merged), nil
+	if len(c.wanted.files) > 0 && usesOtherAlgorithm(c.before) {
+		return Result{}, c.cannotChange(errors.New("its digests are not SHA-256"))
 	}
-	return c.result(merged), c.store(ctx, c.existing, merged)
+	after, err := c.wanted.addTo(ctx, c.before)
+	if err != nil {
+		return Result{}, err
+	}
+	if c.before.CheckIncludes(after) == nil {
+		return c.result(after), nil
+	}
+	return c.result(after), c.store(ctx, after)
+}
+
+// usesOtherAlgorithm reports whether a policy is for hosts whose logs have no SHA-256 digests.
+func usesOtherAlgorithm(policy allowlist.Policy) bool {
+	for e := range policy.Files {
+		if allowlist.IsSHA256(e.Digest) {
+			return false
+		}
+	}
+	return len(policy.Files) > 0
 }
 
 func (c *change) loadExisting(ctx context.Context) (err error) {
 	if c.existing, err = c.tenant.Policy(ctx, c.name); err != nil {
 		return err
 	}
-	if c.before, err = parseEditable(c.existing); err != nil {
-		return errhint.Errorf(`change it with Keylime's tools, or use a new policy from "omen runtime-policy create"`,
-			"cannot change the runtime policy %q: %w", c.name, err)
+	if c.before, err = allowlist.ParsePolicy(c.existing); err != nil {
+		return c.cannotChange(err)
+	}
+	if c.before.IsPlaceholder() { // the verifier checks no IMA log against it
+		return c.cannotChange(errors.New("it lists no files"))
 	}
 	return nil
 }
 
-func (c *change) result(after rules) Result {
+func (c *change) cannotChange(cause error) error {
+	return errhint.Errorf(`change it with Keylime's tools, or use a new policy from "omen runtime-policy create"`,
+		"cannot change the runtime policy %q: %w", c.name, cause)
+}
+
+func (c *change) result(after allowlist.Policy) Result {
+	programs := after.Files.WithoutMarkers()
 	r := Result{
-		Policy: c.name, Added: after.files.countMissing(c.before.files), Total: len(after.files),
-		AddedExcludes: subtract(after.excludes, c.before.excludes), AddedKeys: len(subtract(after.keys, c.before.keys)),
+		Policy: c.name, Added: programs.CountMissing(c.before.Files), Total: len(programs),
+		AddedExcludes: lists.Subtract(after.Excludes, c.before.Excludes...), AddedKeys: len(lists.Subtract(after.Keys(), c.before.Keys()...)),
 	}
-	if lost := after.checkIncludes(c.before); lost != nil {
+	if lost := after.CheckIncludes(c.before); lost != nil {
 		r.Warnings = []string{fmt.Sprintf("compared with the old policy, %v. Hosts that still run the old versions, or have run them since they booted, stay attested for now, "+
 			"but can fail after a reboot or an outage. Check each host now with: %s", lost, termsafe.Command("omen", "runtime-policy", "check", c.name, "HOST"))}
 	}
 	return r
 }
 
-// store builds a policy from base, which may be nil, and the inputs. It checks that the policy has
-// the expected rules, both before storing it and afterwards.
-func (c *change) store(ctx context.Context, base []byte, expected rules) error {
-	built, err := c.build(ctx, base)
+// store writes a policy, and checks that the verifier has its rules afterwards.
+func (c *change) store(ctx context.Context, policy allowlist.Policy) error {
+	policy.Timestamp = time.Now().Format(time.DateTime)
+	text, err := policy.Encode()
 	if err != nil {
 		return err
 	}
-	if err := checkAllows(built, expected); err != nil {
-		return fmt.Errorf("check the policy that keylime-policy built: %w", err)
-	}
-	if err := c.tenant.StorePolicy(ctx, c.name, built, c.existing != nil); err != nil {
+	if err := c.tenant.StorePolicy(ctx, c.name, text, c.existing != nil); err != nil {
 		return err
 	}
-	stored, err := c.tenant.Policy(ctx, c.name)
+	stored, err := readEnforced(ctx, c.tenant, c.name)
 	if err != nil {
 		return err
 	}
-	if err := checkAllows(stored, expected); err != nil {
+	if err := stored.CheckIncludes(policy); err != nil {
 		return errhint.Errorf("another machine may have changed it at the same time: run this command again", "check the stored policy: %w", err)
 	}
 	return nil
-}
-
-// build runs keylime-policy, and returns the JSON of the policy.
-func (c *change) build(ctx context.Context, base []byte) ([]byte, error) {
-	dir, err := os.MkdirTemp("", "omen-runtime-policy-")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	policy := filepath.Join(dir, "policy.json")
-	args := []string{"create", "runtime", "--output", policy}
-	inputs := map[string][]byte{"base-policy": base, "allowlist": c.wanted.files.encode(), "excludelist": []byte(strings.Join(c.wanted.excludes, "\n"))}
-	for option, content := range inputs {
-		if len(content) == 0 {
-			continue
-		}
-		file := filepath.Join(dir, option)
-		if err := os.WriteFile(file, content, 0o600); err != nil {
-			return nil, err
-		}
-		args = append(args, "--"+option, file)
-	}
-	for i, original := range c.keyFiles {
-		file := filepath.Join(dir, fmt.Sprintf("key-%d", i))
-		if err := copyKeyFile(original, file); err != nil {
-			return nil, err
-		}
-		args = append(args, "--add-ima-signature-verification-key="+file)
-	}
-	if output, err := runKeylimePolicy(ctx, dir, args...); err != nil {
-		return nil, fmt.Errorf("%w%s", err, errorSuffix(output))
-	}
-	return safefs.ReadFile(policy, maxOutputSize)
-}
-
-func checkAllows(policy []byte, want rules) error {
-	got, err := parsePolicy(policy)
-	if err != nil {
-		return err
-	}
-	return got.checkIncludes(want)
 }

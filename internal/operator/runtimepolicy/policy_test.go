@@ -5,26 +5,36 @@ package runtimepolicy
 import (
 	"context"
 	"errors"
-	"maps"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-func TestParsePolicyRejectsWhatMergingWouldLose(t *testing.T) {
+func TestUnsuitablePolicyIsNotExtended(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	for policy, want := range map[string]string{
-		`{"payload": "e30=", "signatures": []}`:                 "signed",
-		`{"digests": {"/a": ["00"]}, "ima": {"dm_policy": {}}}`: "device-mapper",
-		`{"digests": {}}`: "no files",
-		`{"digests": `:    "unexpected end",
+		`{"payload": "e30=", "signatures": []}`: "signed",
+		placeholder:                             "no files",
+		`{"digests": {"/a": ["` + strings.Repeat("a", 40) + `"]}}`: "not SHA-256",
+		`{"digests": `: "unexpected end",
 	} {
-		if _, err := parseEditable([]byte(policy)); err == nil || !strings.Contains(err.Error(), want) {
+		verifier := fakeVerifier{"base": policy}
+		c := &change{tenant: verifier, name: "base", wanted: rules{files: listOf("/new")}}
+		if _, err := c.add(t.Context()); err == nil || !strings.Contains(err.Error(), want) || verifier["base"] != policy {
 			t.Errorf("%s: got %v, want %q", policy, err, want)
 		}
 	}
+}
+
+// listOf returns a list with one digest for each path.
+func listOf(paths ...string) allowlist.List {
+	list := allowlist.List{}
+	for _, path := range paths {
+		list[allowlist.Entry{Path: path, Digest: strings.Repeat("a", 64)}] = true
+	}
+	return list
 }
 
 func TestConcurrentChangeIsRefused(t *testing.T) {
@@ -52,36 +62,17 @@ func (v fakeVerifier) StorePolicy(_ context.Context, name string, policy []byte,
 	return nil
 }
 
-// If keylime-policy drops an entry, storing its output would make healthy hosts fail attestation.
-func TestIncompletePolicyIsNotStored(t *testing.T) {
-	const (
-		existing = `{"digests": {"/old": ["00"]}}`
-		added    = `{"digests": {"/new": ["11"]}}`
-		merged   = `{"digests": {"/old": ["00"], "/new": ["11"]}}`
-	)
-	for name, tc := range map[string]struct {
-		built, wantStored string
-		wantError         bool
-	}{
-		"complete":           {built: merged, wantStored: merged},
-		"lacks an old entry": {built: added, wantStored: existing, wantError: true},
-		"lacks a new entry":  {built: `{"digests": {"/old": ["00"], "/new": []}}`, wantStored: existing, wantError: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			t.Setenv("XDG_CACHE_HOME", dir)
-			t.Setenv("PATH", dir)
-			// The arguments begin with "create runtime --output FILE".
-			writeFile(t, filepath.Join(dir, "keylime-policy"), "#!/bin/sh\nprintf %s '"+tc.built+`' >"$4"`, 0o755)
-			verifier := fakeVerifier{"base": existing}
-			c := &change{tenant: verifier, name: "base", wanted: must.Get(parsePolicy([]byte(added)))(t)}
-			if _, err := c.add(t.Context()); (err != nil) != tc.wantError {
-				t.Errorf("got the error %v", err)
-			}
-			if got := verifier["base"]; got != tc.wantStored {
-				t.Errorf("the verifier has %s, want %s", got, tc.wantStored)
-			}
-		})
+// An overwrittenVerifier loses each write to that of another machine.
+type overwrittenVerifier struct{ fakeVerifier }
+
+func (overwrittenVerifier) StorePolicy(context.Context, string, []byte, bool) error { return nil }
+
+func TestLostUpdateIsReported(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	verifier := overwrittenVerifier{fakeVerifier{"base": string(must.Get(allowlist.Policy{Files: listOf("/old")}.Encode())(t))}}
+	c := &change{tenant: verifier, name: "base", wanted: rules{files: listOf("/new")}}
+	if _, err := c.add(t.Context()); err == nil || !strings.Contains(err.Error(), "it lacks 1 digest") {
+		t.Errorf("got %v", err)
 	}
 }
 
@@ -91,29 +82,27 @@ func TestExclusionsAvoidPublicDirectories(t *testing.T) {
 			t.Errorf("%q is accepted", pattern)
 		}
 	}
-	for _, pattern := range append(slices.Collect(maps.Values(toolExcludes)), bootAggregate, `^/root/\.ansible/tmp/`) {
+	tools := listOf("/usr/sbin/dpkg-preconfigure", "/usr/sbin/mkinitramfs", "/usr/bin/dracut", "/usr/bin/setupcon", "/usr/bin/cloud-init", "/usr/sbin/postfix", "/usr/sbin/dkms")
+	for _, pattern := range append(tools.ToolExcludes(), allowlist.BootAggregateExclusion, `^/root/\.ansible/tmp/`) {
 		must.OK(t, checkExclude(pattern))
 	}
 }
 
 func TestOnlyNeededExclusionsAreAdded(t *testing.T) {
-	files := allowlist{{path: "/usr/bin/dracut"}: true, {path: "/usr/bin/ls"}: true}
-	if got := (rules{excludes: []string{bootAggregate}}).excludesFor(files); !slices.Equal(got, []string{toolExcludes["/usr/bin/dracut"]}) {
+	files := listOf("/usr/bin/dracut", "/usr/bin/ls")
+	if got := excludesFor(basePolicy(), files); len(got) != 1 || !strings.HasPrefix(got[0], "/var/cache/dracut") {
 		t.Errorf("Omen's policy gains %q", got)
 	}
-	if got := (rules{}).excludesFor(files); got != nil {
+	if got := excludesFor(allowlist.Policy{}, files); got != nil {
 		t.Errorf("another tool's policy gains %q", got)
 	}
 }
 
-func TestKernelsAreAllowedForKexec(t *testing.T) {
-	deb, rpm := allowlist{}, allowlist{}
-	digest := must.Get(deb.addIfProgram(strings.NewReader("MZ"), 0o644, "/boot/vmlinuz-6.1"))(t)
-	must.OK(t, rpm.addRPMListing("8\n-rw-r--r-- "+digest+" '/lib/modules/6.1/vmlinuz'\n"))
-	for _, list := range []allowlist{deb, rpm} {
-		if !list[entry{"memfd:kernel", digest}] || !list[entry{"/boot/vmlinuz-6.1", digest}] {
-			t.Errorf("got:\n%s", list.encode())
-		}
+func TestKernelOfRPMIsAllowedForKexec(t *testing.T) {
+	list := allowlist.List{}
+	must.OK(t, addRPMListing(list, "8\n-rw-r--r-- "+strings.Repeat("a", 64)+" '/lib/modules/6.1/vmlinuz'\n"))
+	if listOf("memfd:kernel", "/boot/vmlinuz-6.1").CountMissing(list) > 0 {
+		t.Errorf("got:\n%s", list.Encode())
 	}
 }
 
@@ -130,7 +119,7 @@ func TestDeclinedReplacementStoresNothing(t *testing.T) {
 	const existing = `{"digests": {"/old": ["00"]}}`
 	declined := errors.New("declined")
 	verifier := fakeVerifier{"base": existing}
-	c := &change{tenant: verifier, name: "base", wanted: rules{files: allowlist{{path: "/new"}: true}}, confirm: func([]string) error { return declined }}
+	c := &change{tenant: verifier, name: "base", wanted: rules{files: allowlist.List{{Path: "/new"}: true}}, confirm: func([]string) error { return declined }}
 	if _, err := c.replace(t.Context()); !errors.Is(err, declined) || verifier["base"] != existing {
 		t.Errorf("got %v, and the verifier has %s", err, verifier["base"])
 	}

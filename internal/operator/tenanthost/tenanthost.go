@@ -58,7 +58,7 @@ func (p *Policies) Guard(h *fleet.Host, policies []planner.RuntimePolicy, onAdd 
 	})
 }
 
-const skipHint = `if you have allowed the package in the policy yourself, add --skip-policy. See "Upgrade omen-agent" in /usr/share/doc/omen/docs/keylime.md`
+const skipHint = `if you have allowed the package in the policy yourself, add --skip-policy. See "Upgrade omen-agent" in /usr/share/doc/omen/docs/reference/runtime-policies.md`
 
 // Allow returns once the verifier allows the programs of a package or an unpacked image in a policy. It calls onAdd
 // if it has changed the policy.

@@ -22,3 +22,6 @@ func New(pattern string) Regexp {
 
 // MatchString reports whether s contains a match of the pattern.
 func (r Regexp) MatchString(s string) bool { return r.compiled().MatchString(s) }
+
+// FindStringSubmatch returns the leftmost match in s and its groups, or nil.
+func (r Regexp) FindStringSubmatch(s string) []string { return r.compiled().FindStringSubmatch(s) }

@@ -3,8 +3,6 @@
 package runtimepolicy
 
 import (
-	"archive/tar"
-	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
@@ -15,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 )
@@ -44,12 +43,12 @@ func newTree(t *testing.T) string {
 // wantPrograms checks that source has exactly the programs of newTree and the additional paths.
 func wantPrograms(t *testing.T, source string, additional ...string) {
 	t.Helper()
-	want := allowlist{}
+	want := allowlist.List{}
 	for _, path := range append(additional, "/usr/bin/it's_a_tool", "/usr/sbin/daemon", "/usr/bin/hardlink", "/lib/libx.so.1") {
-		want[entry{path, fmt.Sprintf("%x", sha256.Sum256([]byte(program)))}] = true
+		want[allowlist.Entry{Path: path, Digest: fmt.Sprintf("%x", sha256.Sum256([]byte(program)))}] = true
 	}
 	if got := must.Get(readSources(t.Context(), []string{source}))(t); !maps.Equal(got, want) {
-		t.Errorf("got:\n%swant:\n%s", got.encode(), want.encode())
+		t.Errorf("got:\n%swant:\n%s", got.Encode(), want.Encode())
 	}
 }
 
@@ -143,29 +142,14 @@ func TestUnsuitableSourcesAreRejected(t *testing.T) {
 	wantError(t, image, "a running system")
 }
 
-func TestCodeNeedsNoExecutePermission(t *testing.T) {
-	for path, content := range map[string]string{"/fuse.ko.xz": "\xfd7zXZ", "/hook": "#!/bin/sh"} {
-		list := allowlist{}
-		must.Get(list.addIfProgram(strings.NewReader(content), 0o644, path))(t)
-		if len(list) != 1 {
-			t.Errorf("%s is not allowed", path)
-		}
-	}
-}
-
-// FuzzPackageContents checks that no package can add a line of its own to the encoded allowlist.
-func FuzzPackageContents(f *testing.F) {
-	var archive bytes.Buffer
-	must.OK(f, tar.NewWriter(&archive).WriteHeader(&tar.Header{Name: "./bin/sh", Mode: 0o755}))
-	f.Add(archive.String())
+// FuzzRPMListing checks that no package can add a line of its own to the encoded list.
+func FuzzRPMListing(f *testing.F) {
 	f.Add("8\n-rwxr-xr-x " + strings.Repeat("a", 64) + " '/sbin/it'\\''s'\n")
 	f.Fuzz(func(t *testing.T, input string) {
-		list := allowlist{}
-		_ = list.addTar(strings.NewReader(input), installedPaths)
-		_ = list.addRPMListing(input)
-		text := string(list.encode())
-		if strings.Count(text, "\n") != len(list) || strings.Count(text, "  ") != len(list) || strings.Contains(text, "\r") {
-			t.Errorf("%d entries are encoded as %q", len(list), text)
+		list := allowlist.List{}
+		_ = addRPMListing(list, input)
+		if got, err := allowlist.DecodeList(list.Encode()); err != nil || !maps.Equal(got, list) {
+			t.Errorf("%v is decoded as %v: %v", list, got, err)
 		}
 	})
 }
