@@ -11,6 +11,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/runtimepolicy"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -89,6 +90,10 @@ func (*addToPolicyCommand) Help() string {
 them. Earlier versions stay allowed, attestation continues, and no failed attestation is cleared. The
 command waits until the verifier uses the new policy, which takes up to twice its quote_interval.
 
+For a host with attest_programs, name the policy in its attest setting, or omen-local for attest = true. The
+command creates omen-local if necessary, and also waits until the hosts' own policies have the change. After
+you add a .deb file, apt installs that file on those hosts.
+
 Run it on the tenant's host, because it needs the tenant's certificate. A package also needs dpkg-deb or rpm,
 and --ima-key needs keylime-policy. The command does not check the signatures of packages, so never take
 them from an attested host.`
@@ -117,7 +122,8 @@ type checkPolicyCommand struct {
 // Help returns the long description for "omen runtime-policy check --help".
 func (*checkPolicyCommand) Help() string {
 	return `Lists every entry of the host's IMA log that the policy does not allow, and changes nothing. Run it on the
-tenant's host, before you assign a policy or after a host has failed attestation.
+tenant's host, before you assign a policy or after a host has failed attestation. If you name a host with
+attest_programs and the policy with its additions, the command checks the host's own policy instead.
 
 The log is unverified, so a compromised host can hide or invent entries. The command therefore prints no
 digests. It exits with 10 if the policy lacks an entry, or if only part of the log is available.`
@@ -125,11 +131,11 @@ digests. It exits with 10 if the policy lacks an entry, or if only part of the l
 
 // Run compares the host's log with the policy.
 func (c *checkPolicyCommand) Run(s *session) error {
-	uuid, err := c.agentUUID(s)
+	uuid, policy, err := c.resolve(s)
 	if err != nil {
 		return err
 	}
-	result, err := runtimepolicy.Check(s.ctx, c.Name, uuid)
+	result, err := runtimepolicy.Check(s.ctx, policy, uuid)
 	if err != nil {
 		return err
 	}
@@ -143,22 +149,31 @@ func (c *checkPolicyCommand) Run(s *session) error {
 // agentUUIDPattern matches a standard UUID, and the hash that Keylime derives from an EK.
 var agentUUIDPattern = regexp.MustCompile(`^(?i:[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{64})$`)
 
-func (c *checkPolicyCommand) agentUUID(s *session) (string, error) {
+// resolve returns the UUID of the host's Keylime agent, and the policy to compare its log with.
+func (c *checkPolicyCommand) resolve(s *session) (uuid, policy string, err error) {
 	if agentUUIDPattern.MatchString(c.Host) {
-		return c.Host, nil
+		return c.Host, c.Name, nil
 	}
 	if c.Host == "" {
-		return "", fmt.Errorf("%w: HOST is empty", errUsage)
+		return "", "", fmt.Errorf("%w: HOST is empty", errUsage)
 	}
 	bao := s.open("")
 	record := bao.KeylimeRecord(c.Host)
 	if err := bao.Err(); err != nil {
-		return "", err
+		return "", "", err
 	}
-	if record.Status.UUID != "" {
-		return record.Status.UUID, nil
+	if record.Status.UUID == "" {
+		return "", "", errhint.Errorf("to list the hosts and their Keylime states, run: omen hosts", "found no Keylime agent for the host %q", c.Host)
 	}
-	return "", errhint.Errorf("to list the hosts and their Keylime states, run: omen hosts", "found no Keylime agent for the host %q", c.Host)
+	return record.Status.UUID, policyToCheck(c.Name, record), nil
+}
+
+// policyToCheck returns a host's own policy in place of its additions, which lack the programs of its packages.
+func policyToCheck(name string, record keylimestate.Record) string {
+	if record.WantsPrograms() && record.Settings.Additions() == name && record.Binding != nil {
+		return keylimestate.HostPolicyName(record.Binding.TPMID)
+	}
+	return name
 }
 
 func printPolicyReport(w io.Writer, r runtimepolicy.Report) {

@@ -21,7 +21,8 @@ type exportPoliciesCommand struct {
 // Help returns the long description for "omen runtime-policy export --help".
 func (*exportPoliciesCommand) Help() string {
 	return `Writes each runtime policy in Keylime's verifier to the file NAME.json. The directory appears only when the
-export is complete. The empty policies that Keylime creates for agents without a policy are left out.
+export is complete. The empty policies that Keylime creates for agents without a policy are left out. So are
+the policies of hosts with attest_programs, which Omen builds itself.
 
 Run it on the tenant's host, because it needs the tenant's certificate.`
 }
@@ -116,6 +117,8 @@ func printImported(w io.Writer, output importPoliciesOutput) {
 			termsafe.Fprintf(w, "%s\tkept, although the file differs\n", r.Policy)
 		case runtimepolicy.Refused:
 			termsafe.Fprintf(w, "%s\trefused: %s\n", r.Policy, r.Reason)
+		case runtimepolicy.Skipped:
+			termsafe.Fprintf(w, "%s\tskipped, because Omen builds a host's own policy\n", r.Policy)
 		default:
 			termsafe.Fprintf(w, "%s\t%s\n", r.Policy, r.Outcome)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/runtimepolicy"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 func TestPolicyReportEscapesNames(t *testing.T) {
@@ -16,6 +17,24 @@ func TestPolicyReportEscapesNames(t *testing.T) {
 	for _, want := range []string{`"/\x1b[2J\u0430"`, "1 of 2 entries in a part of the host's unverified"} {
 		if !strings.Contains(output.String(), want) {
 			t.Errorf("%q lacks %q", output.String(), want)
+		}
+	}
+}
+
+func TestCheckOfAdditionsUsesHostsOwnPolicy(t *testing.T) {
+	binding := &keylimestate.Binding{TPMID: "sha256-ab"}
+	for name, tc := range map[string]struct {
+		settings     *keylimestate.Settings
+		policy, want string
+	}{
+		"default additions": {&keylimestate.Settings{Programs: true}, "omen-local", "omen-host-ab"},
+		"named additions":   {&keylimestate.Settings{Programs: true, Policy: "base"}, "base", "omen-host-ab"},
+		"another policy":    {&keylimestate.Settings{Programs: true}, "base", "base"},
+		"named policy":      {&keylimestate.Settings{Policy: "base"}, "base", "base"},
+		"added by hand":     {nil, "base", "base"},
+	} {
+		if got := policyToCheck(tc.policy, keylimestate.Record{Settings: tc.settings, Binding: binding}); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
 }

@@ -63,14 +63,28 @@ func (p Policy) Digest() string {
 // CheckIncludes returns an error that names the rules of other that p lacks.
 func (p Policy) CheckIncludes(other Policy) error {
 	var lacks []string
-	if count := other.Files.CountMissing(p.Files) + other.foreign.buffers.CountMissing(p.foreign.buffers); count > 0 {
-		lacks = append(lacks, termsafe.Count(count, "digest"))
+	digests := other.foreign.buffers.CountMissing(p.foreign.buffers)
+	markers := 0
+	for e := range other.Files {
+		switch {
+		case p.Files[e]:
+		case IsMarker(e.Path):
+			markers++
+		default:
+			digests++
+		}
+	}
+	if digests > 0 {
+		lacks = append(lacks, termsafe.Count(digests, "digest"))
 	}
 	if keys := lists.Subtract(other.Keys(), p.Keys()...); len(keys) > 0 {
 		lacks = append(lacks, termsafe.Count(len(keys), "signing key"))
 	}
 	for _, pattern := range lists.Subtract(sortedSet(other.Excludes), p.Excludes...) {
 		lacks = append(lacks, "the exclusion "+termsafe.Quote(pattern))
+	}
+	if markers > 0 {
+		lacks = append(lacks, termsafe.Count(markers, "local package"))
 	}
 	if len(lacks) > 0 {
 		return errors.New("it lacks " + strings.Join(lacks, ", "))

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
@@ -53,7 +54,7 @@ func CheckAllAllow(ctx context.Context, source string) error {
 	if err != nil {
 		return err
 	}
-	return checkEachAllows(ctx, tenant, names, wanted)
+	return checkEachAllows(ctx, tenant, slices.DeleteFunc(names, isBuiltByController), wanted)
 }
 
 func checkEachAllows(ctx context.Context, tenant policyStore, names []string, wanted rules) error {

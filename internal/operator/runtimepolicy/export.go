@@ -15,6 +15,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -29,6 +30,12 @@ var portableNamePattern = regexp.MustCompile(`^[\w.~%!$&'()*+,;=:@-]{1,200}$`)
 
 func isPortableName(name string) bool {
 	return portableNamePattern.MatchString(name) && strings.Trim(name, ".") != ""
+}
+
+// isBuiltByController reports whether a policy is a host's own, which the controller builds again after a loss.
+// Other policies may have the same prefix, if Keylime's tools or an earlier omen have created them.
+func isBuiltByController(name string) bool {
+	return keylimestate.IsHostPolicy(name) && allowlist.IsSHA256(strings.TrimPrefix(name, keylimestate.HostPolicyPrefix))
 }
 
 // Exported describes an export.
@@ -63,6 +70,9 @@ func exportPolicies(ctx context.Context, tenant policyStore, names []string, dir
 	defer func() { _ = os.RemoveAll(staging) }()
 	result := Exported{Directory: dir, Policies: []string{}}
 	for _, name := range slices.Sorted(slices.Values(names)) {
+		if isBuiltByController(name) {
+			continue
+		}
 		if !isPortableName(name) {
 			result.Omitted = append(result.Omitted, name)
 			continue

@@ -32,6 +32,7 @@ const (
 	Replaced  Outcome = "replaced"
 	Kept      Outcome = "kept"    // the verifier's policy differs, and its replacement was not confirmed
 	Refused   Outcome = "refused" // by the verifier
+	Skipped   Outcome = "skipped" // the policy is a host's own, which only the Keylime controller writes
 )
 
 // Imported is the result for one file of an export.
@@ -125,6 +126,9 @@ func (i importer) importAll(ctx context.Context, names []string) (results []Impo
 }
 
 func (i importer) importOne(ctx context.Context, name string) (Outcome, error) {
+	if isBuiltByController(name) {
+		return Skipped, nil
+	}
 	text, saved, err := readExported(i.dir, name)
 	if err != nil {
 		return "", err

@@ -77,6 +77,10 @@ func runChange(ctx context.Context, name string, in Inputs, apply func(*change, 
 	if err := checkName(name); err != nil {
 		return Result{}, err
 	}
+	if keylimestate.IsHostPolicy(name) {
+		return Result{}, errhint.Errorf(`to allow programs on a host with attest_programs, name the policy in its attest setting, or `+keylimestate.LocalPolicy+` for attest = true`,
+			"cannot change the runtime policy %q: Omen builds the policies whose names start with %q", name, keylimestate.HostPolicyPrefix)
+	}
 	wanted, err := in.read(ctx)
 	if err != nil {
 		return Result{}, err
@@ -128,7 +132,7 @@ func (r rules) addTo(ctx context.Context, policy allowlist.Policy) (_ allowlist.
 }
 
 func (c *change) create(ctx context.Context) (Result, error) {
-	if len(c.wanted.files) == 0 {
+	if len(c.wanted.files.WithoutMarkers()) == 0 {
 		return Result{}, errors.New("the sources contain no programs")
 	}
 	after, err := c.wanted.addTo(ctx, basePolicy())
@@ -162,13 +166,14 @@ func (c *change) add(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer lock.Close()
-	if err := c.loadExisting(ctx); err != nil {
+	base, err := c.loadBase(ctx)
+	if err != nil {
 		return Result{}, err
 	}
-	if len(c.wanted.files) > 0 && usesOtherAlgorithm(c.before) {
+	if len(c.wanted.files) > 0 && usesOtherAlgorithm(base) {
 		return Result{}, c.cannotChange(errors.New("its digests are not SHA-256"))
 	}
-	after, err := c.wanted.addTo(ctx, c.before)
+	after, err := c.wanted.addTo(ctx, base)
 	if err != nil {
 		return Result{}, err
 	}
@@ -176,6 +181,15 @@ func (c *change) add(ctx context.Context) (Result, error) {
 		return c.result(after), nil
 	}
 	return c.result(after), c.store(ctx, after)
+}
+
+// loadBase returns the policy to extend.
+func (c *change) loadBase(ctx context.Context) (allowlist.Policy, error) {
+	err := c.loadExisting(ctx)
+	if errors.Is(err, keylimetenant.ErrNoPolicy) && c.name == keylimestate.LocalPolicy {
+		return basePolicy(), nil
+	}
+	return c.before, err
 }
 
 // usesOtherAlgorithm reports whether a policy is for hosts whose logs have no SHA-256 digests.

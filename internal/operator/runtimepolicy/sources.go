@@ -4,6 +4,8 @@ package runtimepolicy
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -68,11 +70,30 @@ func readMagic(name string) (string, error) {
 	return string(magic), err
 }
 
-// addDeb allows the programs of a .deb file. Any host may use a named policy, also one without a merged /usr.
+// addDeb allows the programs of a .deb file, and adds its marker. Any host may use a named policy, also one
+// without a merged /usr.
 func addDeb(ctx context.Context, list allowlist.List, file string) error {
 	deb, err := allowlist.ReadDeb(ctx, file, allowlist.AnyUsr)
+	if err != nil {
+		return err
+	}
+	digest, err := hashFile(file)
+	if err != nil {
+		return err
+	}
 	maps.Copy(list, deb.Programs)
-	return err
+	return list.Add(digest, allowlist.Marker(deb.Name, deb.Architecture, deb.Version))
+}
+
+func hashFile(name string) (string, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	hash := sha256.New()
+	_, err = io.Copy(hash, file)
+	return hex.EncodeToString(hash.Sum(nil)), err
 }
 
 func explainMissingTool(err error) error {

@@ -3,6 +3,7 @@
 package runtimepolicy
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
@@ -47,7 +48,7 @@ func wantPrograms(t *testing.T, source string, additional ...string) {
 	for _, path := range append(additional, "/usr/bin/it's_a_tool", "/usr/sbin/daemon", "/usr/bin/hardlink", "/lib/libx.so.1") {
 		want[allowlist.Entry{Path: path, Digest: fmt.Sprintf("%x", sha256.Sum256([]byte(program)))}] = true
 	}
-	if got := must.Get(readSources(t.Context(), []string{source}))(t); !maps.Equal(got, want) {
+	if got := must.Get(readSources(t.Context(), []string{source}))(t).WithoutMarkers(); !maps.Equal(got, want) {
 		t.Errorf("got:\n%swant:\n%s", got.Encode(), want.Encode())
 	}
 }
@@ -98,6 +99,18 @@ func TestImageListsProgramsAndMaintainerScripts(t *testing.T) {
 func TestDebListsPathsThatIMALogs(t *testing.T) {
 	for multiArch, name := range map[string]string{"same": "tool:amd64", "foreign": "tool"} {
 		wantPrograms(t, buildDeb(t, multiArch), "/usr/lib/libx.so.1", "/var/lib/dpkg/tmp.ci/postinst", "/var/lib/dpkg/info/"+name+".postinst")
+	}
+}
+
+func TestMarkerOfDebReachesTenantsHost(t *testing.T) {
+	deb := buildDeb(t, "no")
+	marker := allowlist.Entry{Path: "deb:tool:amd64:1", Digest: fmt.Sprintf("%x", sha256.Sum256(must.Get(os.ReadFile(deb))(t)))}
+	for _, withMarkers := range []bool{true, false} {
+		received := allowlist.List{}
+		must.OK(t, addChecksums(received, bytes.NewReader(must.Get(Checksums(t.Context(), deb, withMarkers))(t))))
+		if received[marker] != withMarkers {
+			t.Errorf("with markers: %t, got:\n%s", withMarkers, received.Encode())
+		}
 	}
 }
 

@@ -102,7 +102,7 @@ func (p *Policies) add(ctx context.Context, name, file string) (int, error) {
 	if tenant == nil {
 		return 0, errors.New("no host in the fleet file has tenant")
 	}
-	checksums, err := runtimepolicy.Checksums(ctx, file)
+	checksums, err := runtimepolicy.Checksums(ctx, file, false)
 	if err != nil {
 		return 0, errors.New(err.Error()) // without its hint, which is for the tenant's host
 	}

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package runtimepolicy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"time"
+
+	"funlab.casa/omen/internal/keylime/allowlist"
+	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/sleep"
+)
+
+// A host with attest_programs has a policy of its own, into which the Keylime controller copies the operator's
+// additions. This file waits for those copies.
+
+const (
+	copyPollInterval = 2 * time.Second
+	// copyTimeout limits the wait for one copy. It allows for a controller on another machine, which notices a
+	// change only after five polls.
+	copyTimeout    = 10 * time.Minute
+	commandTimeout = 10 * time.Second
+)
+
+// A fleetVerifier shows a verifier's policies and agents. [keylimetenant.Tenant] implements it.
+type fleetVerifier interface {
+	policyStore
+	Policies(ctx context.Context) ([]string, error)
+	AttestedAgents(ctx context.Context) ([]string, error)
+}
+
+// awaitCopies waits until each attested host that has the named policy as its additions has all of its rules. It
+// calls wake if the controller may have work to do.
+func awaitCopies(ctx context.Context, verifier fleetVerifier, name string, wake func(context.Context)) error {
+	names, err := verifier.Policies(ctx)
+	if err != nil {
+		return err
+	}
+	copies := lists.Filter(names, keylimestate.IsHostPolicy)
+	if len(copies) == 0 && name != keylimestate.LocalPolicy {
+		return nil
+	}
+	wake(ctx) // also for a host that gets its first copy only now
+	w := copyWaiter{verifier: verifier, name: name}
+	if w.additions, err = readEnforced(ctx, verifier, name); err != nil {
+		return err
+	}
+	for _, hostPolicy := range copies {
+		if err := w.await(ctx, hostPolicy); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A copyWaiter waits for the copies of one policy.
+type copyWaiter struct {
+	verifier  fleetVerifier
+	name      string
+	additions allowlist.Policy
+}
+
+func (w copyWaiter) await(ctx context.Context, hostPolicy string) error {
+	deadline := time.Now().Add(copyTimeout)
+	for {
+		requested := time.Now()
+		agent, err := w.findOutdatedAgent(ctx, hostPolicy)
+		if err != nil || agent == "" {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return errhint.Errorf(`omen-agent on the tenant's host updates the hosts' own policies. For its state, run: omen status`,
+				"after %s, the policy of the Keylime agent %s still lacks the change", copyTimeout, agent)
+		}
+		// Poll less often if the verifier is slow, as it is while it stores the policies of a large fleet.
+		if !sleep.For(ctx, max(copyPollInterval, 2*time.Since(requested))) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// findOutdatedAgent returns the UUID of the Keylime agent that a host's policy is for, or "" if there is nothing
+// to wait for. A host that is not attested, such as one that is off, runs nothing that the verifier sees.
+func (w copyWaiter) findOutdatedAgent(ctx context.Context, hostPolicy string) (string, error) {
+	policy, err := readEnforced(ctx, w.verifier, hostPolicy)
+	switch {
+	case errors.Is(err, keylimetenant.ErrNoPolicy): // deleted since the verifier listed it
+		return "", nil
+	case err != nil:
+		return "", err
+	case policy.Origin.Additions != w.name, policy.CheckIncludes(w.additions) == nil:
+		return "", nil
+	}
+	attested, err := w.verifier.AttestedAgents(ctx)
+	if err != nil {
+		return "", fmt.Errorf("list the Keylime agents: %w", err)
+	}
+	if !slices.Contains(attested, policy.Origin.Agent) {
+		return "", nil
+	}
+	return policy.Origin.Agent, nil
+}
+
+// wakeController makes omen-agent on this machine read the additions now. A failure only delays the copies.
+func wakeController(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	_ = exec.CommandContext(ctx, "systemctl", "--no-ask-password", "--no-block", "reload", "omen-agent.service").Run()
+}

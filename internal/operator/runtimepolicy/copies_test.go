@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package runtimepolicy
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"funlab.casa/omen/internal/keylime/allowlist"
+	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+var hostPolicy = keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)
+
+// A changingVerifier has one attested agent, and other policies from a later time on.
+type changingVerifier struct {
+	faultyVerifier
+	later     faultyVerifier
+	changesAt time.Time
+}
+
+func (v changingVerifier) Policy(ctx context.Context, name string) ([]byte, error) {
+	if time.Now().Before(v.changesAt) {
+		return v.faultyVerifier.Policy(ctx, name)
+	}
+	return v.later.Policy(ctx, name)
+}
+
+func (v changingVerifier) Policies(context.Context) ([]string, error) {
+	return slices.Collect(maps.Keys(v.fakeVerifier)), nil
+}
+
+func (changingVerifier) AttestedAgents(context.Context) ([]string, error) {
+	return []string{"attested"}, nil
+}
+
+func TestAddWaitsOnlyForCopiesOfAttestedHosts(t *testing.T) {
+	encode := func(p allowlist.Policy) string { return string(must.Get(p.Encode())(t)) }
+	copyOf := func(additions, agent string, paths ...string) faultyVerifier {
+		policy := allowlist.HostPolicy(allowlist.Policy{Files: listOf(paths...)}, listOf("/usr/bin/ls"), allowlist.Origin{Additions: additions, Agent: agent})
+		return faultyVerifier{fakeVerifier: fakeVerifier{hostPolicy: encode(policy)}}
+	}
+	const marker, change = "deb:tool:all:1", time.Minute
+	outdated := func() faultyVerifier { return copyOf("base", "attested", "/a") }
+	for name, tc := range map[string]struct {
+		first, later faultyVerifier
+		want         time.Duration
+		wantError    bool
+	}{
+		"updated":         {first: outdated(), later: copyOf("base", "attested", "/a", marker), want: change},
+		"changed again":   {first: outdated(), later: copyOf("base", "attested", "/a", marker, "/b"), want: change},
+		"deleted":         {first: outdated(), want: change},
+		"unreadable":      {first: outdated(), later: faultyVerifier{failures: map[string]error{hostPolicy: errors.New("down")}}, want: change, wantError: true},
+		"never updated":   {first: outdated(), later: outdated(), want: copyTimeout + copyPollInterval, wantError: true},
+		"current":         {first: copyOf("base", "attested", "/a", marker)},
+		"other additions": {first: copyOf("omen-local", "attested")},
+		"host is off":     {first: copyOf("base", "off")},
+	} {
+		tc.first.fakeVerifier["base"] = encode(allowlist.Policy{Files: listOf("/a", marker)})
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			err := awaitCopies(t.Context(), changingVerifier{tc.first, tc.later, start.Add(change)}, "base", func(context.Context) {})
+			if got := time.Since(start); got != tc.want || (err != nil) != tc.wantError {
+				t.Errorf("%s: returned %v after %s, want %s", name, err, got, tc.want)
+			}
+		})
+	}
+}
+
+func TestControllerIsWokenOnlyForAdditions(t *testing.T) {
+	for _, tc := range []struct {
+		policies []string
+		want     bool
+	}{{[]string{"base"}, false}, {[]string{"omen-local"}, true}, {[]string{"base", hostPolicy}, true}} {
+		verifier := changingVerifier{faultyVerifier: faultyVerifier{fakeVerifier: fakeVerifier{}}, changesAt: time.Now().Add(time.Hour)}
+		for _, name := range tc.policies {
+			verifier.fakeVerifier[name] = oldPolicy
+		}
+		isWoken := false
+		must.OK(t, awaitCopies(t.Context(), verifier, tc.policies[0], func(context.Context) { isWoken = true }))
+		if isWoken != tc.want {
+			t.Errorf("%q: woken: %t", tc.policies, isWoken)
+		}
+	}
+}
+
+func TestAddCreatesOnlyLocalPolicy(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	add := func(verifier faultyVerifier, name string) (Result, error) {
+		return (&change{tenant: verifier, name: name, wanted: rules{files: listOf("/a", "deb:tool:all:1")}}).add(t.Context())
+	}
+	verifier := faultyVerifier{fakeVerifier{}, map[string]error{"omen-local": errors.New("down")}}
+	if _, err := add(verifier, "base"); !errors.Is(err, keylimetenant.ErrNoPolicy) {
+		t.Errorf("a missing policy: %v", err)
+	}
+	if _, err := add(verifier, "omen-local"); err == nil || len(verifier.fakeVerifier) > 0 {
+		t.Errorf("an unreadable policy: got %v, and the verifier has %v", err, verifier.fakeVerifier)
+	}
+	verifier.failures = nil
+	result := must.Get(add(verifier, "omen-local"))(t)
+	stored := must.Get(readEnforced(t.Context(), verifier, "omen-local"))(t)
+	if result.Added != 1 || result.Total != 1 || len(stored.Files) != 2 {
+		t.Errorf("got %+v, and the verifier has %v", result, stored.Files)
+	}
+}
+
+func TestHostsOwnPolicyIsNeverWritten(t *testing.T) {
+	in := Inputs{Excludes: []string{"/opt/"}}
+	_, createErr := Create(t.Context(), "omen-host-new", in)
+	_, replaceErr := Replace(t.Context(), hostPolicy, in, nil)
+	_, addErr := Allow(t.Context(), hostPolicy, in)
+	for _, err := range []error{createErr, replaceErr, addErr} {
+		if err == nil || !strings.Contains(err.Error(), "Omen builds the policies") {
+			t.Errorf("got %v", err)
+		}
+	}
+	verifier := faultyVerifier{fakeVerifier: fakeVerifier{}}
+	dir := writeExport(t, map[string]string{hostPolicy + ".json": oldPolicy})
+	results := must.Get(importer{tenant: verifier, dir: dir}.importAll(t.Context(), []string{hostPolicy}))(t)
+	if results[0].Outcome != Skipped || len(verifier.fakeVerifier) > 0 {
+		t.Errorf("got %v, and the verifier has %v", results, verifier.fakeVerifier)
+	}
+}
+
+func TestExportLeavesOutOnlyWhatControllerBuilds(t *testing.T) {
+	verifier := fakeVerifier{hostPolicy: oldPolicy, "omen-local": oldPolicy, "omen-host-web": oldPolicy}
+	result := must.Get(exportPolicies(t.Context(), verifier, slices.Collect(maps.Keys(verifier)), t.TempDir()+"/policies"))(t)
+	if !slices.Equal(result.Policies, []string{"omen-host-web", "omen-local"}) || len(result.Omitted) > 0 {
+		t.Errorf("got %+v", result)
+	}
+}
