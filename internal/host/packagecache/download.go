@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package packagecache
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"funlab.casa/omen/internal/keylime/allowlist"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/packagelist"
+)
+
+// A refusal is an error that another attempt would only repeat.
+type refusal keylimestate.RefusalReason
+
+// Error returns the reason's name.
+func (r refusal) Error() string { return string(r) }
+
+// A download serializes the jobs that want one package, so that only the first downloads it.
+type download struct {
+	sync.Mutex
+	err    error // of the last attempt, which the waiting jobs do not repeat
+	failed time.Time
+}
+
+func (r *run) download(p packagelist.Package) *download {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.downloads[p] == nil {
+		r.downloads[p] = &download{}
+	}
+	return r.downloads[p]
+}
+
+// fetch adds the builds to a package's record, and returns the record.
+func (j *job) fetch(ctx context.Context, want Want, builds []build) (record, error) {
+	if len(builds) == 0 {
+		return readRecord(j.packages, want)
+	}
+	d := j.download(want.Package)
+	d.Lock()
+	defer d.Unlock()
+	cached, err := readRecord(j.packages, want)
+	isCached := func(b build) bool { return slices.Contains(cached.builds, b.sha256) }
+	builds = slices.DeleteFunc(builds, isCached)
+	switch {
+	case err != nil, len(builds) == 0:
+		return cached, err
+	case d.failed.After(j.request.Time):
+		return cached, d.err
+	case len(j.result.Failed) >= maxFailedDownloads:
+		return cached, errors.New("too many failed downloads")
+	}
+	failures := map[string]error{} // by build, because a second source may have the same file
+	known := len(cached.builds)
+	for _, b := range builds {
+		if !isCached(b) {
+			failures[b.sha256] = j.addBuild(ctx, &cached, want.Package, b)
+		}
+	}
+	if len(cached.builds) > known {
+		if err := writeFile(j.packages, digest(want.Package), cached.encode()); err != nil {
+			return cached, err
+		}
+	}
+	err = cmp.Or(slices.Collect(maps.Values(failures))...)
+	if err != nil && !errors.Is(err, refusal(keylimestate.RefusedLimit)) { // the limit is this host's own
+		d.err, d.failed = err, time.Now()
+	}
+	return cached, err
+}
+
+// addBuild downloads a build, and adds its programs to a record.
+func (j *job) addBuild(ctx context.Context, to *record, p packagelist.Package, b build) error {
+	if b.size > maxDailyDownload-j.result.Downloaded {
+		return refusal(keylimestate.RefusedLimit)
+	}
+	j.downloadSlots <- struct{}{}
+	defer func() { <-j.downloadSlots }()
+	file := j.statePath(tempDir, rand.Text()+".deb")
+	defer func() {
+		_ = os.Remove(file)
+		_ = os.Remove(file + ".FAILED") // apt's name for a file of the wrong size
+	}()
+	if err := b.apt.download(ctx, b, file); err != nil {
+		return err
+	}
+	if err := verify(file, b.sha256); err != nil {
+		return fmt.Errorf("%s: %w", b.apt.source.path, err)
+	}
+	j.result.Downloaded += b.size
+	deb, err := allowlist.ReadDeb(ctx, file, allowlist.MergedUsr)
+	if err != nil {
+		j.Log.Warn("cannot unpack a package", "package", p.String(), "error", err)
+		return refusal(keylimestate.RefusedUnreadable)
+	}
+	maps.Copy(deb.Programs, to.programs)
+	merged := record{builds: append(to.builds, b.sha256), programs: deb.Programs}
+	if len(merged.encode()) > maxFileSize {
+		return refusal(keylimestate.RefusedLimit)
+	}
+	*to = merged
+	j.Log.Info("downloaded a package", "package", p.String(), "sha256", b.sha256, "source", b.apt.source.path, "host", j.request.Host)
+	return nil
+}
+
+// verify checks a file against the SHA-256 from the signed index.
+func verify(path, want string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	hash := sha256.New()
+	if _, err := io.Copy(hash, file); err != nil {
+		return err
+	}
+	if fmt.Sprintf("%x", hash.Sum(nil)) != want {
+		return errors.New("the file's SHA-256 differs from the signed index")
+	}
+	return nil
+}

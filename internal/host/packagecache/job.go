@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package packagecache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/util/safefs"
+	"funlab.casa/omen/internal/util/sleep"
+)
+
+const (
+	// A host can make the unit download indexes only for Debian's architectures, and only for a few at a time.
+	architectures    = "amd64 arm64 armel armhf i386 loong64 mips64el mipsel ppc64el riscv64 s390x"
+	maxArchitectures = 3
+
+	maxDailyDownload = 4 << 30 // bytes for each host
+	// maxFailedDownloads ends a job early, because each attempt may take a minute while a mirror is down.
+	maxFailedDownloads = 3
+)
+
+// A job works on one host's request.
+type job struct {
+	*run
+	file    string
+	request storedRequest
+	config  aptConfig
+	result  answer
+}
+
+// answer stores the programs of the request's packages, and returns the host's new answer.
+func (j *job) answer(ctx context.Context, previous answer) answer {
+	j.result = answer{
+		File: j.file, ID: j.request.ID, Sources: j.request.Sources, DownloadedSince: time.Now(),
+		Refused: map[int]keylimestate.RefusalReason{}, Failed: map[int]bool{},
+	}
+	if isRecent(previous.DownloadedSince, 24*time.Hour) {
+		j.result.Downloaded, j.result.DownloadedSince = previous.Downloaded, previous.DownloadedSince
+	}
+	j.resolve(ctx)
+	if j.isAbandoned(ctx) {
+		previous.Downloaded, previous.DownloadedSince = j.result.Downloaded, j.result.DownloadedSince
+		return previous
+	}
+	if j.result.Error != "" {
+		j.Log.Warn("cannot look up all packages", "host", j.request.Host, "error", j.result.Error)
+	}
+	j.result.Time = time.Now()
+	return j.result
+}
+
+// isAbandoned reports whether the unit is stopping, or the daemon has withdrawn the request.
+func (j *job) isAbandoned(ctx context.Context) bool {
+	info, err := j.requests.Stat(j.file)
+	isWithdrawn := err == nil && info.Kind == safefs.Absent
+	return isWithdrawn || ctx.Err() != nil
+}
+
+func (j *job) resolve(ctx context.Context) {
+	indexes := j.selectIndexes()
+	if len(indexes) == 0 {
+		j.result.Error = "the tenant's host has no signed apt source in /etc/apt or " + SourcesDir
+		return
+	}
+	snapshots := make([]snapshot, len(indexes))
+	forEach(indexes, func(i int, x *index) {
+		snapshots[i] = x.get(ctx, j.config, func(u update) bool { return j.request.Time.Sub(u.Ended) < j.UpdateInterval })
+	})
+	missing := j.fetchAll(ctx, snapshots, maps.Collect(slices.All(j.request.Packages)))
+	if len(missing) > 0 {
+		isAfterRequest := func(u update) bool { return u.Began.After(j.request.Time) }
+		forEach(indexes, func(i int, x *index) {
+			if !isAfterRequest(snapshots[i].update) {
+				sleep.For(ctx, time.Until(snapshots[i].Ended.Add(j.UpdateInterval)))
+				snapshots[i] = x.get(ctx, j.config, isAfterRequest)
+			}
+		})
+		missing = j.fetchAll(ctx, snapshots, missing)
+	}
+	for _, s := range snapshots {
+		if s.Error != "" { // that source may have the missing packages
+			j.result.Error = cmp.Or(j.result.Error, "update the package indexes of "+s.Error)
+			return
+		}
+	}
+	for i, want := range missing {
+		j.result.Refused[i] = j.reasonForMissing(want)
+	}
+}
+
+// forEach calls fn for all indexes concurrently.
+func forEach(indexes []*index, fn func(int, *index)) {
+	var group sync.WaitGroup
+	for i, x := range indexes {
+		group.Go(func() { fn(i, x) })
+	}
+	group.Wait()
+}
+
+// selectIndexes returns an index for each file of sources and each of the host's architectures.
+func (j *job) selectIndexes() (indexes []*index) {
+	var selected []string
+	for _, want := range j.request.Packages {
+		isNew := !slices.Contains(selected, want.Architecture)
+		if isNew && len(selected) < maxArchitectures && slices.Contains(strings.Fields(architectures), want.Architecture) {
+			selected = append(selected, want.Architecture)
+		}
+	}
+	if len(selected) == 0 {
+		selected = []string{"amd64"} // any architecture's index has the packages for "all"
+	}
+	for _, path := range slices.Sorted(maps.Keys(j.config.Sources)) {
+		source := parseSourceFile(path, j.config.Sources[path])
+		if source.ignored > 0 {
+			j.Log.Warn("ignoring apt sources that need no signature, or are on a CD", "file", path, "count", source.ignored)
+		}
+		if source.text == "" {
+			continue
+		}
+		for _, architecture := range selected {
+			indexes = append(indexes, j.index(source, architecture))
+		}
+	}
+	return indexes
+}
+
+// fetchAll stores all builds of the packages, which are keyed by their position in the request. It returns
+// the packages that neither the cache nor an index has.
+func (j *job) fetchAll(ctx context.Context, snapshots []snapshot, wants map[int]Want) map[int]Want {
+	missing := map[int]Want{}
+	for _, i := range slices.Sorted(maps.Keys(wants)) {
+		if j.isAbandoned(ctx) {
+			return nil
+		}
+		want := wants[i]
+		cached, err := j.fetch(ctx, want, findBuilds(snapshots, want))
+		refused, isRefused := errors.AsType[refusal](err)
+		switch {
+		case isRefused:
+			j.result.Refused[i] = keylimestate.RefusalReason(refused)
+		case err != nil:
+			j.result.Failed[i] = true
+			j.result.Error = cmp.Or(j.result.Error, "download "+want.String()+": "+err.Error())
+		case !cached.covers(want):
+			missing[i] = want
+		}
+	}
+	return missing
+}
+
+func findBuilds(snapshots []snapshot, want Want) (builds []build) {
+	for _, s := range snapshots {
+		builds = append(builds, s.builds[want.Package]...)
+	}
+	return builds
+}
+
+// reasonForMissing returns why a package is refused, once all builds of its version are in the cache.
+func (j *job) reasonForMissing(want Want) keylimestate.RefusalReason {
+	cached, _ := readRecord(j.packages, want) // either reason refuses the package
+	if len(cached.builds) > 0 {
+		return keylimestate.RefusedRebuilt
+	}
+	return keylimestate.RefusedUnknown
+}
