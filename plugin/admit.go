@@ -38,6 +38,8 @@ type admission struct {
 	restriction string
 	// loginKeyState is the value of the token's metadata about the login key, or "".
 	loginKeyState string
+	// packageList is the value of the token's metadata about the package list, or "".
+	packageList string
 	// failedMonitorChecks lists the boot checks in monitor mode that failed.
 	failedMonitorChecks []string
 
@@ -233,6 +235,9 @@ func (b *backend) checkAttestation(ctx context.Context, rd recordReader, p proof
 		return a, err
 	}
 	if err := a.checkRequirement(ctx, rd, p.request.Role); err != nil {
+		return a, err
+	}
+	if err := a.notePackageList(ctx, rd); err != nil {
 		return a, err
 	}
 	a.updatePin(p, newVerdict)

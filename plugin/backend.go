@@ -49,6 +49,7 @@ type backend struct {
 	// locks, because logins read their records from the cache.
 	recordsMu    sync.RWMutex
 	pinLocks     []*locksutil.LockEntry
+	listLocks    []*locksutil.LockEntry // serializes the writes of one host's package list
 	loginWriter  batchWriter
 	reportWriter batchWriter
 
@@ -126,6 +127,7 @@ func newBackend(mountUUID string) (*backend, error) {
 		wallClock:  time.Now,
 		random:     rand.Reader,
 		pinLocks:   locksutil.CreateLocks(),
+		listLocks:  locksutil.CreateLocks(),
 		lastTidy:   start,
 
 		writeTimeout:  writeTimeout,
@@ -157,7 +159,7 @@ func (b *backend) paths() []*framework.Path {
 		b.pathConfig(),
 		b.pathRoleList(), b.pathRole(),
 		b.pathHostList(), b.pathHost(), b.pathHostAction(), b.pathHostReplace(), b.pathHostRename(), b.pathHostReport(), b.pathHostsDetailed(),
-		b.pathQuarantine(), b.pathKeylime(), b.pathHostKeylime(), b.pathHostKeylimeServer(), b.pathHostRequirement(),
+		b.pathQuarantine(), b.pathKeylime(), b.pathHostKeylime(), b.pathHostKeylimeServer(), b.pathHostRequirement(), b.pathHostPackages(),
 		b.pathHostSignedBoot(), b.pathHostLoginKey(), b.pathHostDefaultLoginKey(), b.pathInventory(),
 		b.pathTombstoneList(), b.pathTombstone(),
 		b.pathNewTicket(), b.pathTicketList(), b.pathTicket(),

@@ -40,6 +40,8 @@ type host struct {
 	SignedBoot  *signedboot.Policy `json:"signed_boot,omitempty"`
 
 	RequireAttestation *attestationRequirement `json:"require_attestation,omitempty"`
+	// AttestsPrograms repeats Programs of the Keylime settings, so that other hosts' logins need not read those.
+	AttestsPrograms bool `json:"attests_programs,omitempty"`
 }
 
 // hostState determines whether a host may log in.
@@ -213,9 +215,14 @@ func cleanUpTPMRecords(ctx context.Context, s logical.Storage, prev, h *host) er
 }
 
 // releaseIndexKeys deletes the index entries for the identifiers that were removed from a host
-// record, and creates a tombstone for each. It also drops a Keylime binding to a removed TPM. h is
-// the new record, or nil if the host is being deleted.
+// record, and creates a tombstone for each. It also drops the package list and the Keylime binding
+// of a removed TPM. h is the new record, or nil if the host is being deleted.
 func (b *backend) releaseIndexKeys(ctx context.Context, tx *hostTx, name string, prev, h *host, reason string) error {
+	if h == nil || !isSameMachine(prev, h) {
+		if err := deletePackageListAndAnswer(ctx, tx, name); err != nil {
+			return err
+		}
+	}
 	if err := unbindKeylime(ctx, tx, name, h); err != nil {
 		return err
 	}

@@ -94,6 +94,12 @@ func (b *backend) applyHostAction(ctx context.Context, req *logical.Request, d *
 				return err
 			}
 		}
+		if stateByAction[action] == hostActive && h.State != hostActive {
+			// apt has not waited for answers, so the controller must wait for a new list.
+			if err := deletePackageList(ctx, tx, name); err != nil {
+				return err
+			}
+		}
 		h.changeState(stateByAction[action], stateChange{At: b.wallClock().UTC(), By: req.DisplayName})
 		return save(ctx, tx, hostPrefix+name, h)
 	}))

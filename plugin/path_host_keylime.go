@@ -19,6 +19,10 @@ func (b *backend) pathHostKeylime() *framework.Path {
 			"name":    {Type: framework.TypeString, Description: "Name of the host."},
 			"policy":  {Type: framework.TypeString, Description: "Name of a runtime policy in the verifier. If empty, the verifier checks only TPM quotes."},
 			"address": {Type: framework.TypeString, Description: "Name or IP address at which the verifier reaches the Keylime agent. Leave it empty for a push agent."},
+			"programs": {
+				Type: framework.TypeBool, Default: false,
+				Description: "Build a runtime policy for this host from its package list. The field policy then names the additions to it, by default omen-local. Needs address.",
+			},
 			"reset": {
 				Type: framework.TypeBool, Default: false,
 				Description: "Add the Keylime agent even if it has failed attestation or has a new attestation key. That clears an earlier violation, but no later one.",
@@ -38,15 +42,28 @@ func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request
 	settings := &keylimestate.Settings{
 		Policy:        d.Get("policy").(string),
 		Address:       d.Get("address").(string),
+		Programs:      d.Get("programs").(bool),
 		Reset:         d.Get("reset").(bool),
 		ReplacePolicy: d.Get("replace_policy").(bool),
 	}
 	if err := settings.Check(); err != nil {
 		return responseForWrite(userError(err.Error()))
 	}
-	return b.changeKeylimeSettings(ctx, req.Storage, d.Get("name").(string), func(record *keylimestate.Record) {
-		settings.Revision = nextKeylimeRevision(record, b.wallClock())
-		record.Settings = settings
+	if settings.Programs && settings.IsPushMode() {
+		return responseForWrite(userError("programs needs address, because a push agent's IMA log cannot be checked before it gets a policy"))
+	}
+	if settings.Programs && keylimestate.IsHostPolicy(settings.Policy) {
+		return responseForWrite(userErrorf("policy cannot start with %s, because omen-agent replaces those policies", keylimestate.HostPolicyPrefix))
+	}
+	name := d.Get("name").(string)
+	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {
+		if err := h.setAttestsPrograms(ctx, s, name, settings.Programs); err != nil {
+			return err
+		}
+		return editKeylimeRecord(ctx, s, name, func(record *keylimestate.Record) {
+			settings.Revision = nextKeylimeRevision(record, b.wallClock())
+			record.Settings = settings
+		})
 	})
 }
 
@@ -56,6 +73,9 @@ func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Reques
 	name := d.Get("name").(string)
 	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {
 		h.RequireAttestation = nil
+		if err := h.setAttestsPrograms(ctx, s, name, false); err != nil {
+			return err
+		}
 		return editKeylimeRecord(ctx, s, name, func(record *keylimestate.Record) { record.Settings = nil })
 	})
 }

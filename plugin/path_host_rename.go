@@ -73,7 +73,8 @@ func copyLoginKey(ctx context.Context, s logical.Storage, from, to string) error
 	return save(ctx, s, loginKeyPrefix+to, record)
 }
 
-// moveHostRecords moves the report, the verdicts and the Keylime record of a host to its new name, and deletes its old records.
+// moveHostRecords moves the report, the verdicts, the package list and the Keylime record of a host to its
+// new name, and deletes its old records.
 func moveHostRecords(ctx context.Context, s logical.Storage, from, to string) error {
 	roles, err := s.ListPage(ctx, verdictPrefix+from+"/", "", -1)
 	if err != nil {
@@ -84,11 +85,10 @@ func moveHostRecords(ctx context.Context, s logical.Storage, from, to string) er
 			return err
 		}
 	}
-	if err := moveEntry(ctx, s, reportPrefix+from, reportPrefix+to); err != nil {
-		return err
-	}
-	if err := moveEntry(ctx, s, keylimeHostPrefix+from, keylimeHostPrefix+to); err != nil {
-		return err
+	for _, prefix := range []string{reportPrefix, keylimePackagesPrefix, keylimeHostPrefix} {
+		if err := moveEntry(ctx, s, prefix+from, prefix+to); err != nil {
+			return err
+		}
 	}
 	if err := s.Delete(ctx, hostPrefix+from); err != nil {
 		return err

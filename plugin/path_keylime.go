@@ -40,7 +40,7 @@ func (b *backend) pathKeylime() *framework.Path {
 		Fields: map[string]*framework.FieldSchema{
 			"after":               {Type: framework.TypeString, Query: true, Description: "In a read, start the page after this host."},
 			"packed":              {Type: framework.TypeBool, Query: true, Description: "In a read, return only the field page, which takes far less space in the audit log."},
-			"hosts":               {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding and status."},
+			"hosts":               {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding, status and programs, which answers the host's package list."},
 			"report":              {Type: framework.TypeString, Description: "All other fields of a write as one JSON text, because a listener limits the number of strings in a request."},
 			"suspend_quarantines": {Type: framework.TypeBool, Description: "Refuse all automatic quarantines for an hour."},
 			"removed":             {Type: framework.TypeStringSlice, Description: "UUIDs of the Keylime agents that have been deleted from Keylime."},
@@ -53,7 +53,7 @@ func (b *backend) pathKeylime() *framework.Path {
 				DisplayAttrs: &framework.DisplayAttributes{OperationSuffix: "keylime"},
 				Responses: okResponses(map[string]*framework.FieldSchema{
 					"poll":        {Type: framework.TypeMap, Description: "The last poll: by, at, interval, error, and stale. Null if there was none."},
-					"hosts":       {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding, status, violation and requirement."},
+					"hosts":       {Type: framework.TypeSlice, Description: "For each host that Keylime knows or should attest: name, tpm_ids, settings, binding, status, violation, requirement, list_digest and programs."},
 					"unknown":     {Type: framework.TypeSlice, Description: "Registered machines whose TPM belongs to no host. On the first page only."},
 					"removals":    {Type: framework.TypeSlice, Description: "Keylime agents of removed hosts that have not been deleted from Keylime yet. On the first page only."},
 					"quarantines": {Type: framework.TypeMap, Description: "The limit on automatic quarantines: remaining, counted and suspended_until. On the first page only."},

@@ -142,6 +142,9 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update, now time.Time) {
 	isKnownFailure := record.Status.Violation
 	record.Status = update.Status
+	if record.WantsPrograms() && update.Programs != nil {
+		record.Programs = update.Programs
+	}
 	applyKeylimeBinding(record, update.Binding)
 	if record.Settings != nil && record.Settings.Reset && !record.NeedsAdd() {
 		record.Settings.Reset = false // a reset is good for one failure only

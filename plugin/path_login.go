@@ -138,6 +138,9 @@ func (a *admission) buildAuth(req *logical.Request, m *attest.LoginRequest) (*lo
 	if a.loginKeyState != "" {
 		auth.Metadata[loginkey.Metadata] = a.loginKeyState
 	}
+	if a.packageList != "" {
+		auth.Metadata[keylimestate.ProgramsMetadata] = a.packageList
+	}
 	if len(m.Keys) > 0 {
 		auth.Metadata["key_sha256"] = formatKeyHashes(m.Keys)
 		auth.Metadata["key_claim"] = formatKeyClaims(m)
@@ -216,6 +219,7 @@ The token's metadata contains the host, the role, the class of the endorsement k
 verdict, and the SHA-256 of each key. Each key is marked as resident (proven to be in the TPM)
 or claimed. If the host is restricted for lack of attestation, the key unattested holds the
 cause. The key login_key is required if the host has a login key, and off if an operator has turned
-that key off.
+that key off. Only a host with attest_programs has the key programs, which holds the SHA-256 of its
+stored package list, or none.
 `
 )

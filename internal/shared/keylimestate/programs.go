@@ -79,7 +79,7 @@ const (
 	StageUnlisted   Stage = "unlisted"   // the policy would lack Programs.Paths, from the log or the stray paths
 	StageBlocked    Stage = "blocked"    // Programs.Detail names another obstacle
 	StageAssigning  Stage = "assigning"  // the checks have passed; the controller awaits a ready list, or assigns the policy
-	StageChecked    Stage = "checked"    // the policy is assigned; the stage stays until the setting or the TPM goes
+	StageChecked    Stage = "checked"    // the policy is assigned
 )
 
 var stages = []Stage{
@@ -89,6 +89,9 @@ var stages = []Stage{
 // Programs is the controller's answer to a host's package list.
 type Programs struct {
 	Stage Stage `json:"stage"`
+	// Assigned stays set from the first assignment until the setting or the TPM goes. The stage can still be
+	// an earlier one, as while the Keylime agent waits to be added again.
+	Assigned bool `json:"assigned,omitempty"`
 	// Detail names the obstacle of [StageBlocked]. In another stage, it says why the latest list has no answer yet.
 	Detail string `json:"detail,omitempty"`
 
@@ -139,7 +142,7 @@ func (r RefusalReason) Describe() string {
 }
 
 // IsAssigned reports whether the controller has ever assigned the host's own policy. p may be nil.
-func (p *Programs) IsAssigned() bool { return p != nil && p.Stage == StageChecked }
+func (p *Programs) IsAssigned() bool { return p != nil && (p.Assigned || p.Stage == StageChecked) }
 
 // Equal reports whether two answers are the same. Either may be nil.
 func (p *Programs) Equal(other *Programs) bool { return p.encode() == other.encode() }
