@@ -88,14 +88,20 @@ func (r Rule) Status() int {
 }
 
 // RefusalPrefix starts the error text of every refusal. The text that a host receives consists only
-// of this prefix and the rule, so it never echoes client input.
+// of this prefix, the rule and perhaps [BannedSuffix], so it never echoes client input.
 const RefusalPrefix = "omen: refused: "
+
+// BannedSuffix follows [RuleHostDisabled] in the text of a refusal if the TPM is banned, as after the removal
+// of its host. Unlike a quarantined host, such a host has no settings any more.
+const BannedSuffix = " (banned)"
 
 // Refusal is the error that a failed check returns.
 type Refusal struct {
 	Rule Rule
 	// Detail is written to the operator's log only. It is never sent to the host.
 	Detail string
+	// IsBanned adds [BannedSuffix] to the message for the host.
+	IsBanned bool
 }
 
 // Refuse returns a Refusal for rule. It formats the Detail with [fmt.Sprintf].
@@ -111,5 +117,10 @@ func (r *Refusal) Error() string {
 	return RefusalPrefix + string(r.Rule) + ": " + r.Detail
 }
 
-// Public returns the message for the host, which contains only the rule.
-func (r *Refusal) Public() string { return RefusalPrefix + string(r.Rule) }
+// Public returns the message for the host, which omits the detail.
+func (r *Refusal) Public() string {
+	if r.IsBanned {
+		return RefusalPrefix + string(r.Rule) + BannedSuffix
+	}
+	return RefusalPrefix + string(r.Rule)
+}

@@ -11,6 +11,8 @@ import (
 	"funlab.casa/omen/internal/install/fileset"
 	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/system/service"
+	"funlab.casa/omen/internal/system/unitfile"
+	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/sysquery"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -48,6 +50,9 @@ func (i *Installer) Verify(ctx context.Context, items []Item) (findings []Findin
 
 // verifyService is like checkService, but adds a finding for each check that has to be skipped.
 func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Finding {
+	if service.IsDelayed(ctx, svc.controller) {
+		return []Finding{newSkippedFinding(svc.certName, servedCheck, delayNote)}
+	}
 	findings := checkService(ctx, hs, hs.current, svc)
 	for i, finding := range findings {
 		switch {
@@ -65,6 +70,9 @@ func verifyService(ctx context.Context, hs *hostState, svc *managedService) []Fi
 	}
 	return findings
 }
+
+// delayNote explains [service.IsDelayed].
+const delayNote = "the host has just booted, and " + unitfile.Delay + " has yet to start the Keylime agent"
 
 // rootInUseCheck is the equivalent of servedCheck for a push agent.
 const rootInUseCheck = "installed root is in use"
@@ -158,6 +166,9 @@ func surveyService(ctx context.Context, cfg installerConfig, m *member) Surveyed
 			result.Startable = checkReloadCommand(svc)
 		}
 		result.Alive = svc.controller.Alive(ctx)
+		if service.IsDelayed(ctx, svc.controller) {
+			result.Alive = errhint.Errorf("check again in two minutes", "%w: %s", service.ErrNotRunning, delayNote)
+		}
 		if m.profile.Name == keylime.Agent && sysquery.WantsVersions(ctx) {
 			result.Version = checkAgentVersion(ctx, cfg, m)
 		}

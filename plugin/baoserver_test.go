@@ -9,7 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -139,7 +139,7 @@ func wantHTTPRefusal(t *testing.T, err error, want attest.Rule) {
 	if !errors.As(err, &e) {
 		t.Fatalf("got %v, want the refusal %s", err, want)
 	}
-	if e.StatusCode != want.Status() || !slices.Equal(e.Errors, []string{attest.RefusalPrefix + string(want)}) {
+	if e.StatusCode != want.Status() || strings.TrimSuffix(strings.Join(e.Errors, "\n"), attest.BannedSuffix) != attest.RefusalPrefix+string(want) {
 		t.Fatalf("got %d %q, want %d and the rule %s", e.StatusCode, e.Errors, want.Status(), want)
 	}
 }

@@ -184,7 +184,7 @@ func ruleOf(err error) attest.Rule {
 	if !errors.As(err, &coded) {
 		return ""
 	}
-	return attest.Rule(strings.TrimPrefix(coded.Error(), attest.RefusalPrefix))
+	return attest.Rule(strings.TrimPrefix(strings.TrimSuffix(coded.Error(), attest.BannedSuffix), attest.RefusalPrefix))
 }
 
 // Vendor GUIDs of UEFI variables, in their in-memory byte order.

@@ -38,7 +38,9 @@ func (b *backend) findHost(ctx context.Context, rd recordReader, p proof, r *rol
 		return nil, err
 	}
 	if t != nil {
-		return nil, attest.Refuse(attest.RuleHostDisabled, "%s was %s: tombstone/%s blocks %s", name, t.describe(), name, id)
+		refusal := attest.Refuse(attest.RuleHostDisabled, "%s was %s: tombstone/%s blocks %s", name, t.describe(), name, id)
+		refusal.IsBanned = true
+		return nil, refusal
 	}
 	if p.challenge.ekClass == attest.ClassUncertified {
 		return nil, attest.Refuse(attest.RuleEKCertificate, "no host record lists %s, and its endorsement key has no certificate", id)

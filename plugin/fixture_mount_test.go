@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -158,7 +159,7 @@ func wantRefusal(t testing.TB, err error, want attest.Rule) {
 	if !ok {
 		t.Fatalf("got %T %v, want the refusal %s", err, err, want)
 	}
-	if coded.Error() != attest.RefusalPrefix+string(want) || coded.Code() != want.Status() {
+	if strings.TrimSuffix(coded.Error(), attest.BannedSuffix) != attest.RefusalPrefix+string(want) || coded.Code() != want.Status() {
 		t.Fatalf("got %d %q, want %d and the rule %s", coded.Code(), coded, want.Status(), want)
 	}
 }

@@ -186,7 +186,7 @@ func (f *fleetFixture) challengeRefusalRule(tpm *attacker.TPM) attest.Rule {
 	if !ok {
 		f.t.Fatalf("got %T %v", err, err)
 	}
-	return attest.Rule(coded.Error()[len(attest.RefusalPrefix):])
+	return ruleOf(coded)
 }
 
 // A cached EK is valid only for the configuration under which it was verified, so a configuration

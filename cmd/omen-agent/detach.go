@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/programfiles"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/host/systemtrust"
 	"funlab.casa/omen/internal/install/generation"
@@ -28,7 +29,8 @@ func (*detachCommand) Run(inv *invocation) error {
 	setsErr := detachSets(inv)
 	// Continue after an error, because the package is removed either way.
 	rootsErr := removeSystemRoots(inv)
-	return errors.Join(setsErr, rootsErr)
+	hooksErr := programfiles.RemoveHooks("/")
+	return errors.Join(setsErr, rootsErr, hooksErr)
 }
 
 // removeSystemRoots removes Omen's roots from the system trust store. Without omen-agent, nothing

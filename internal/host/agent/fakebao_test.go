@@ -44,6 +44,7 @@ type fakeBao struct {
 	policies    []string // policies of the issued tokens
 	restriction string   // cause for which tokens are restricted, or ""
 	loginKey    string   // what the tokens' metadata has about the login key
+	programs    string   // what the tokens' metadata has about attest_programs
 	roleJSON    string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
 	// rejectIntermediates, if set, is the rule under which a challenge request with EK
 	// intermediates is rejected.
@@ -143,7 +144,7 @@ func (b *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 	switch action {
 	case "":
 		writeJSON(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
-			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, "login_key": b.loginKey, "host": "spire"}}})
+			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, "login_key": b.loginKey, "programs": b.programs, "host": "spire"}}})
 	case "cut":
 		panic(http.ErrAbortHandler)
 	case "redirect":
@@ -225,7 +226,7 @@ func newLoginFixture(t *testing.T, servers ...*fakeBao) *loginFixture {
 	must.OK(t, err)
 	t.Cleanup(client.Close)
 	f := &loginFixture{sim: tpmsim.Start(t)}
-	f.Agent = newTestAgent(&config.Config{OpenBao: openbao}, &install.Installer{StateDir: filepath.Join(dir, "sets")}, filepath.Join(dir, "state"))
+	f.Agent = newTestAgent(&config.Config{OpenBao: openbao}, &install.Installer{Root: dir, StateDir: "/sets"}, filepath.Join(dir, "state"))
 	f.bao = client
 	f.log = slog.New(slog.NewTextHandler(&f.logOutput, nil))
 	f.tpm.Device = f.sim.Device()

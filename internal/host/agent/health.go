@@ -33,6 +33,8 @@ type facts struct {
 
 	confinement *Confinement
 	otherJobs   []string // from [Agent.ConflictingJobs]
+
+	programFilesErr error
 }
 
 // Health returns the Status with all alarms. It probes the services, but changes nothing and does not
@@ -76,6 +78,10 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 	a.observeSecrets(ctx, f)
 	f.confinement = a.Confinement(ctx, s)
 	f.otherJobs = a.otherJobs(ctx)
+	f.programFilesErr = a.observeProgramFiles(ctx, s)
+	if service.DelayLasts() { // the Keylime agent cannot be probed yet
+		s.RecheckSoon = true
+	}
 	if a.LocalChecks != nil {
 		f.local = a.LocalChecks(ctx, s)
 	}

@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/system/probe"
 	"funlab.casa/omen/issuer"
 )
@@ -40,8 +41,9 @@ type State struct {
 
 	saved       *stateFile
 	history     history
-	notes       []string            // kinds; see [State.note]
-	systemTrust *systemtrust.Status // nil on a host that does not use the system trust store
+	programs    report.ProgramsState // set by an assessment
+	notes       []string             // kinds; see [State.note]
+	systemTrust *systemtrust.Status  // nil on a host that does not use the system trust store
 }
 
 // SetState is the state of one certificate set on disk.

@@ -59,6 +59,7 @@ type stateFile struct {
 	Outputs        Outputs        `json:"outputs,omitzero"`
 
 	secrets.State
+	programsRecord
 
 	legacyFiles []string // state files of earlier releases that were found and read
 	readErr     error    // set if a state file could not be read, which blocks updates

@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/keylimepins"
+	"funlab.casa/omen/internal/host/programfiles"
 	"funlab.casa/omen/internal/host/step"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/util/errhint"
@@ -100,6 +101,9 @@ func (a *Agent) Uninstall(ctx context.Context) (*install.Uninstalled, error) {
 		if err := keylimepins.Remove(ctx, a.root()); err != nil {
 			combined.Warnings = append(combined.Warnings, "cannot remove the pinned settings of the Keylime agent: "+err.Error())
 		}
+	}
+	if err := programfiles.RemoveHooks(a.root()); err != nil {
+		combined.Warnings = append(combined.Warnings, "cannot remove the hooks of apt and dpkg: "+err.Error())
 	}
 	metricsFiles := a.Outputs().WrittenFiles
 	setMapEntry(&metricsFiles, a.config.Metrics.Textfile, "")

@@ -66,6 +66,11 @@ type Error struct {
 	wasClosed       bool                // whether the server closed the connection without a response
 }
 
+// IsBanned reports whether the auth method has refused the host because its TPM is banned.
+func (e *Error) IsBanned() bool {
+	return e.Rule == attest.RuleHostDisabled && strings.Contains(e.Message, string(e.Rule)+attest.BannedSuffix)
+}
+
 // Error returns the address, the kind and the server's message. It omits the operation, which the
 // caller is expected to add.
 func (e *Error) Error() string {

@@ -5,7 +5,7 @@
 // omen-agent-unseal.service before the services that read certificates, and grant them the
 // additional privileges that this host's configuration needs. If a sealed key or a secret has no
 // unit, all ordinary services wait for the unseal unit. Another drop-in makes Keylime's push agent
-// wait for its registrar.
+// wait for its registrar. On a host with attest_programs, a unit delays the pull agent after a boot.
 //
 // Start with [Main] and generate in generate.go. plan.go decides what the units need, and dropin.go
 // renders the drop-ins.

@@ -61,6 +61,7 @@ func generate(args []string, path, root string, exists func(path string) bool) e
 	for _, comp := range p.companions {
 		errs = append(errs, comp.dropIn().write(args[0]))
 	}
+	errs = append(errs, writeDelay(args[0], c, root))
 	return errors.Join(errs...)
 }
 

@@ -43,6 +43,10 @@ type Report struct {
 	// OpenBao. It is nil after a manual setup. A stored report may also lack it.
 	LocalRoots []string `json:"local_roots,omitzero"`
 
+	// PackageManager is [Apt] or [NoApt]. It is empty if omen-agent is too old for attest_programs.
+	PackageManager string        `json:"package_manager,omitempty"`
+	Programs       ProgramsState `json:"programs,omitempty"`
+
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
 	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // keylime:KEY=VALUE settings from the join command
 
@@ -152,6 +156,8 @@ func (r *Report) Check() error {
 		{"edited_settings", slices.ContainsFunc(r.EditedSettings, invalidKey)},
 		{"unlisted_settings", slices.ContainsFunc(r.UnlistedSettings, invalidKey)},
 		{"settings", slices.ContainsFunc(r.Settings, Setting.invalid)},
+		{"package_manager", !observedPattern.MatchString(r.PackageManager)},
+		{"programs", r.Programs.invalid()},
 		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
 	} {
 		if field.invalid {

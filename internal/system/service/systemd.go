@@ -78,6 +78,7 @@ type State struct {
 	Restarts uint32    // automatic restarts since the last manual start
 	Since    time.Time // when the unit became active
 	Stale    bool      // NeedDaemonReload: the unit files changed since systemd read them
+	Delayed  bool      // see [IsDelayed]
 	Writable []string  // the paths in ReadWritePaths=
 	PID      uint32    // PID of the main process, or 0
 
@@ -103,6 +104,7 @@ func parseState(name string, p map[string]any) State {
 		Result: propertyValue[string](p, "Result"), Restarts: propertyValue[uint32](p, "NRestarts"), PID: propertyValue[uint32](p, "MainPID"),
 		Enabled: isEnabled(p), Stale: propertyValue[bool](p, "NeedDaemonReload"), Writable: propertyPaths(p["ReadWritePaths"]),
 		Environment: propertyValue[[]string](p, "Environment"), Since: timestamp(p, "ActiveEnterTimestamp"), Changed: stateChangeTime(p),
+		Delayed: isDelayed(p),
 	}
 }
 

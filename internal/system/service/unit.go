@@ -143,6 +143,7 @@ func (u *Unit) startDependents(ctx context.Context) error {
 // restart resets the unit's start limit and runs a restart job. Without the reset, a unit at its
 // start limit would stop but not start again.
 func (u *Unit) restart(ctx context.Context) error {
+	u.awaitDelay(ctx)
 	if err := PrepareStart(ctx, u); err != nil {
 		return err
 	}
@@ -205,6 +206,7 @@ func (u *Unit) Since(ctx context.Context) (time.Time, error) {
 // Started waits until the unit has no job, and reports whether its main process was started after
 // the given time. At boot, units that are ordered after omen-agent have such a job.
 func (u *Unit) Started(ctx context.Context, after MonotonicTime) (bool, error) {
+	u.awaitDelay(ctx)
 	properties, err := u.awaitJob(ctx)
 	if err != nil || !isActiveState(properties["ActiveState"]) || monotonicTimestamp(properties["ExecMainStartTimestampMonotonic"]) <= after {
 		return false, err
@@ -251,7 +253,7 @@ func unitStatus(properties map[string]any, job string) Status {
 	case job == "stop":
 	case isActiveState(state):
 		status.Activity = Running
-	case state == "activating", job == "start", job == "restart":
+	case state == "activating", job == "start", job == "restart", isDelayed(properties):
 		status.Activity = Starting
 	case state == "failed":
 		status.Activity = Failed

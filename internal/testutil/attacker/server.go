@@ -49,7 +49,7 @@ func (r *Response) Rule() attest.Rule {
 	if len(r.Errors) != 1 {
 		return ""
 	}
-	rule, hasPrefix := strings.CutPrefix(r.Errors[0], attest.RefusalPrefix)
+	rule, hasPrefix := strings.CutPrefix(strings.TrimSuffix(r.Errors[0], attest.BannedSuffix), attest.RefusalPrefix)
 	if !hasPrefix || !attest.Rule(rule).Known() {
 		return ""
 	}
