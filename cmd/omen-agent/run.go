@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/host/aptgate"
 	"funlab.casa/omen/internal/host/daemon"
 	"funlab.casa/omen/internal/host/keylimecontroller"
 	"funlab.casa/omen/internal/host/metrics"
@@ -49,6 +50,7 @@ func (*runCommand) Run(inv *invocation) error {
 		checkIns:    daemon.NewCheckInLoop(clock, inv.log, hintFor),
 		sinks:       daemon.NewSinkLoop(clock, inv.log, hintFor),
 		alarms:      daemon.NewAlarmLoop(clock, inv.log, hintFor),
+		packages:    aptgate.NewLoop(),
 		keylime:     keylimecontroller.New(inv.log, hintFor),
 		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: service.BeginRestart, Log: inv.log},
 	}
@@ -57,7 +59,7 @@ func (*runCommand) Run(inv *invocation) error {
 	p.observer = publisher
 	ctx, cancel := context.WithCancel(inv.ctx)
 	var loops sync.WaitGroup
-	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.workloadAPI.Run, p.alarms.Run, p.keylime.Run} {
+	for _, run := range []func(context.Context){p.checkIns.Run, p.sinks.Run, p.workloadAPI.Run, p.alarms.Run, p.packages.Run, p.keylime.Run} {
 		loops.Go(func() { run(ctx) })
 	}
 	defer loops.Wait()
@@ -76,7 +78,7 @@ func (*runCommand) Run(inv *invocation) error {
 		Hint:           hintFor,
 		CheckFatal:     checkFatal,
 		OnReportChange: p.checkIns.RequestSoon,
-		OnReconcile:    p.alarms.Observe,
+		OnReconcile:    p.observe,
 		Wake:           p.keylime.AlarmsChanged(),
 		CheckInNews:    p.checkInNews,
 		Installed:      installed,
@@ -97,8 +99,9 @@ type daemonProcess struct {
 	first       *agent.Agent // agent that the first call of load uses
 	checkInNews chan struct{}
 
-	alarms  *daemon.AlarmLoop
-	keylime *keylimecontroller.Controller
+	alarms   *daemon.AlarmLoop
+	packages *aptgate.Loop
+	keylime  *keylimecontroller.Controller
 }
 
 // load reads the configuration, creates a new agent, and passes it to each component.
@@ -137,6 +140,12 @@ func (p *daemonProcess) nextAgent() (*agent.Agent, error) {
 		return a, nil
 	}
 	return p.inv.newAgent()
+}
+
+// observe passes the result of a reconcile pass to the loops that depend on it.
+func (p *daemonProcess) observe(state *agent.State) {
+	p.alarms.Observe(state)
+	p.packages.Observe(p.agent.PackageNews(state))
 }
 
 func (p *daemonProcess) announceCheckInNews() {

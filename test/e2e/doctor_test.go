@@ -30,7 +30,7 @@ func TestDoctorPassesOnHealthyHosts(t *testing.T) {
 		must.OK(t, json.Unmarshal([]byte(result.Stdout), &results))
 		// The memory check warns if the machine that runs the test uses swap.
 		allowedWarnings := []string{"keylime-agent-identity", "keylime-ima", "tpm-measurements", "tpm-event-log", "memory"}
-		notApplicable := []string{"tpm-accepted", "keylime-units", "keylime-agent-pins", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "metrics-listen", "sinks", "workload-api", "secrets", "alarm", "replaced-files"}
+		notApplicable := []string{"tpm-accepted", "keylime-units", "keylime-agent-pins", "spire-server", "agent-service", "unseal-service", "daemon-reload", "metrics-textfile", "metrics-listen", "sinks", "workload-api", "secrets", "alarm", "replaced-files", "stray-programs"}
 		if h == env.Spire {
 			notApplicable = append(notApplicable, "keylime-agent-version", "keylime-agent-address", "keylime-agent-identity", "keylime-agent-tpm", "keylime-ima")
 		}

@@ -44,6 +44,7 @@ const (
 	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
 	AlarmLoginKey       AlarmKind = "login-key"       // the host has no login key
 	AlarmRestriction    AlarmKind = "restriction"     // OpenBao restricts a host because Keylime does not attest it
+	AlarmPackages       AlarmKind = "packages"        // the last installation of packages was refused
 	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )
@@ -53,7 +54,7 @@ func AlarmKinds() []AlarmKind {
 	return []AlarmKind{
 		AlarmExpiry, AlarmMissing, AlarmKey, AlarmInterrupted, AlarmRenewal, AlarmNotServed, AlarmClock, AlarmLockout,
 		AlarmCAExpiry, AlarmCRL, AlarmEntityPolicies, AlarmSecret, AlarmAttestation, AlarmQuarantine, AlarmVerifier, AlarmDuplicateAgent,
-		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped, AlarmRestriction, AlarmLoginKey,
+		AlarmSetup, AlarmCheckIn, AlarmRevoked, AlarmStopped, AlarmRestriction, AlarmLoginKey, AlarmPackages,
 	}
 }
 

@@ -123,6 +123,7 @@ func (a *Agent) State() *State {
 	}
 	s.raiseSecretAlarms()
 	a.raiseLoginKeyAlarms(s)
+	a.raisePackagesAlarm(s)
 	return s
 }
 

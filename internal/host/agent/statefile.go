@@ -54,8 +54,9 @@ type stateFile struct {
 	// These fields hold what only some commands observe, so that all commands can show it.
 	TPM            tpmHealth      `json:"tpm,omitzero"`
 	CheckInFailure checkInFailure `json:"check_in_failure,omitzero"`
-	Revoked        []string       `json:"revoked,omitempty"`   // serial numbers
-	LoginKey       string         `json:"login_key,omitempty"` // loginkey.Required, loginKeyAbsent or ""
+	Revoked        []string       `json:"revoked,omitempty"`      // serial numbers
+	LoginKey       string         `json:"login_key,omitempty"`    // loginkey.Required, loginKeyAbsent or ""
+	PackageList    string         `json:"package_list,omitempty"` // digest of the list that OpenBao has, or keylimestate.NoList
 	Outputs        Outputs        `json:"outputs,omitzero"`
 
 	secrets.State

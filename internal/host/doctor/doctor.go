@@ -81,7 +81,7 @@ const (
 func Checks() []Check {
 	return slices.Concat(configurationChecks(), tpmChecks(), keyChecks(), serverChecks(), loginChecks(), pkiChecks(),
 		certificateChecks(), keylimeChecks(), systemChecks(), agentUnitChecks(), sideServiceChecks(), alarmChecks(), conflictChecks(),
-		keylimeAgentChecks(), imaChecks(), serviceChecks(), otherAlarmsChecks())
+		keylimeAgentChecks(), imaChecks(), strayChecks(), serviceChecks(), otherAlarmsChecks())
 }
 
 // Doctor holds the options for diagnosing a host.

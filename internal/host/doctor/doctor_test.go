@@ -23,7 +23,7 @@ func allCheckTests() map[string]func(*testing.T) {
 	all := map[string]func(*testing.T){}
 	for _, tests := range []map[string]func(*testing.T){
 		configurationCheckTests, tpmCheckTests, keyCheckTests, serverCheckTests, loginCheckTests, pkiCheckTests, certificateCheckTests, keylimeCheckTests, systemCheckTests,
-		agentUnitCheckTests, sideServiceCheckTests, conflictCheckTests, keylimeAgentCheckTests, imaCheckTests, serviceCheckTests,
+		agentUnitCheckTests, sideServiceCheckTests, conflictCheckTests, keylimeAgentCheckTests, imaCheckTests, strayCheckTests, serviceCheckTests,
 	} {
 		maps.Copy(all, tests)
 	}

@@ -1,0 +1,295 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package aptgate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/dpkg"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/packagelist"
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sleep"
+	"funlab.casa/omen/internal/util/termsafe"
+)
+
+// Hint goes with every refusal. The hook files test the variable, so it works even if omen-agent does not.
+const Hint = `see "If apt refuses a package" in the manual (keylime.md). With OMEN_ALLOW_PACKAGES=1 in their environment, ` +
+	"apt and dpkg install it anyway, but running its programs is then a violation, which may quarantine this host"
+
+// timeouts are the limits of one call of the hook.
+type timeouts struct {
+	answer    time.Duration // for the whole call
+	outage    time.Duration // for consecutive failures, as during a restart of OpenBao or a renewal that holds the TPM
+	unchecked time.Duration // for OpenBao's first response, on a host whose programs were not checked so far
+	poll      time.Duration // between two requests
+}
+
+// Allow returns nil once the package files at paths may be installed. Otherwise it raises an alarm, and
+// returns the reason.
+func (g *Gate) Allow(ctx context.Context, paths []string) error {
+	return g.allow(ctx, paths, timeouts{answer: 10 * time.Minute, outage: 2 * time.Minute, unchecked: 30 * time.Second, poll: 3 * time.Second})
+}
+
+func (g *Gate) allow(ctx context.Context, paths []string, limits timeouts) error {
+	if len(paths) == 0 { // a removal
+		return nil
+	}
+	unlock, err := g.lock(ctx)
+	r := loadRecord(g.System.Root)
+	if err != nil {
+		return g.conclude(r, err)
+	}
+	defer unlock()
+	err = (&request{Gate: g, record: r, limits: limits}).run(ctx, paths)
+	if ctx.Err() != nil { // the user has interrupted apt
+		return ctx.Err()
+	}
+	err = g.conclude(r, err)
+	if saveErr := r.save(); saveErr != nil {
+		g.Log.Warn("cannot save the state", "error", saveErr)
+	}
+	return err
+}
+
+// conclude turns the outcome of a request into the hook's result, and raises or ends the alarm.
+func (g *Gate) conclude(r *record, err error) error {
+	r.Refused = refusal{}
+	if err == nil || errors.Is(err, ErrExempt) {
+		return nil
+	}
+	if !r.MayBeChecked {
+		g.Log.Warn("installing without an answer from OpenBao, because this host's programs are not checked yet", "error", err)
+		return nil
+	}
+	r.Refused = refusal{Time: time.Now(), Reason: termsafe.ShortLine(err.Error(), 1000)}
+	// The cause is not wrapped, because its own hint would replace this one.
+	return errhint.Errorf(Hint, "the installation is refused: %s", err.Error())
+}
+
+// A request is one call of the hook.
+type request struct {
+	*Gate
+	record *record
+	limits timeouts
+
+	files      []packagelist.File // what apt is about to install
+	current    stored
+	waitingFor string // the last message about the wait
+}
+
+func (q *request) run(ctx context.Context, paths []string) error {
+	// An unreadable file must not stop a host that needs no answer, so that error is returned later.
+	describeErr := q.describe(ctx, paths)
+	if describeErr == nil && q.record.Allowed.includes(q.files) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, q.limits.answer)
+	defer cancel()
+	if err := q.readStored(ctx); err != nil || !q.record.MayBeChecked {
+		return err
+	}
+	if describeErr != nil {
+		return describeErr
+	}
+	list, err := q.System.List(ctx)
+	if err != nil {
+		return err
+	}
+	list.Incoming = q.files
+	list.Strays = q.current.list.Strays
+	list.MoreStrays = q.current.list.MoreStrays
+	return q.ask(ctx, list)
+}
+
+func (q *request) describe(ctx context.Context, paths []string) error {
+	for _, path := range paths {
+		file, err := dpkg.Describe(ctx, path)
+		if err != nil {
+			return err
+		}
+		q.files = append(q.files, file)
+	}
+	return nil
+}
+
+// readStored reads the stored list, and finds out whether the host needs an answer.
+func (q *request) readStored(ctx context.Context) error {
+	if !q.record.MayBeChecked {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, q.limits.unchecked)
+		defer cancel()
+	}
+	return q.update(ctx, func() (stored, error) { return q.read(ctx) })
+}
+
+// ask gets the answer for the incoming files of list. An earlier refusal does not count, because its cause
+// may be gone.
+func (q *request) ask(ctx context.Context, list packagelist.List) error {
+	if covers(q.current.list, list) {
+		if err := q.awaitAnswer(ctx); err != nil {
+			return err
+		}
+		if q.verdict() == nil {
+			return nil
+		}
+	}
+	ahead := list
+	ahead.Incoming = slices.Concat(q.files, q.System.Downloaded(ctx, list.Installed, time.Now()))
+	if fits(ahead) && !covers(list, ahead) {
+		if err := q.submit(ctx, ahead); err != nil {
+			return err
+		}
+		if err := q.verdict(); !errors.As(err, new(crowdedError)) {
+			return err
+		}
+	}
+	if !fits(list) {
+		list = withoutReplaced(list)
+	}
+	if !fits(list) {
+		return fmt.Errorf("the list of packages would exceed %d lines or %d KiB; install fewer packages at a time, or purge unused ones",
+			packagelist.MaxLines, packagelist.MaxSize>>10)
+	}
+	if err := q.submit(ctx, list); err != nil {
+		return err
+	}
+	return q.verdict()
+}
+
+func (q *request) submit(ctx context.Context, list packagelist.List) error {
+	if err := q.update(ctx, func() (stored, error) { return q.write(ctx, q.record, list) }); err != nil {
+		return err
+	}
+	return q.awaitAnswer(ctx)
+}
+
+// awaitAnswer waits until the controller has answered the stored list.
+func (q *request) awaitAnswer(ctx context.Context) error {
+	for q.current.answer() == nil {
+		q.announce(fmt.Sprintf("waiting up to %g minutes for Keylime's verifier to allow %s", q.limits.answer.Minutes(), q.subject()), q.detail())
+		if !sleep.For(ctx, q.limits.poll) {
+			break
+		}
+		err := q.update(ctx, func() (stored, error) { return q.poll(ctx) })
+		if err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+	if q.current.answer() == nil {
+		message := fmt.Sprintf("the tenant's host has not allowed %s within %g minutes: %s", q.subject(), q.limits.answer.Minutes(), q.detail())
+		return errors.New(strings.TrimSuffix(message, ": "))
+	}
+	return nil
+}
+
+// poll reads the answer. If OpenBao has lost the list, as after "omen enable", poll sends it again.
+func (q *request) poll(ctx context.Context) (stored, error) {
+	status, err := q.Server.Read(ctx, false)
+	if err == nil && status.Digest != q.current.Digest {
+		return q.write(ctx, q.record, q.current.list)
+	}
+	return stored{status, q.current.list}, err
+}
+
+// update stores the result of call in q.current. If the host may be checked, it repeats call during an outage.
+func (q *request) update(ctx context.Context, call func() (stored, error)) error {
+	giveUpAt := time.Now().Add(q.limits.outage)
+	for {
+		current, err := call()
+		if err == nil {
+			q.current = current
+			q.record.MayBeChecked = current.mayBeChecked(q.record.MayBeChecked)
+			return nil
+		}
+		if !q.record.MayBeChecked || isFinal(err) || time.Now().After(giveUpAt) || ctx.Err() != nil {
+			return err
+		}
+		q.announce(fmt.Sprintf("cannot ask OpenBao; trying again for %g minutes", q.limits.outage.Minutes()), err.Error())
+		if !sleep.For(ctx, q.limits.poll) {
+			return err
+		}
+	}
+}
+
+func isFinal(err error) bool {
+	if e, ok := errors.AsType[*bao.Error](err); ok {
+		return e.Permanent() && e.Kind != bao.KindDenied // a new token may have other policies
+	}
+	return errors.Is(err, ErrExempt) || errors.As(err, new(FinalError))
+}
+
+// announce says what the hook waits for, unless it has just said so.
+func (q *request) announce(message, reason string) {
+	if q.waitingFor == message+reason {
+		return
+	}
+	q.waitingFor = message + reason
+	if reason == "" {
+		q.Log.Info(message)
+	} else {
+		q.Log.Info(message, "reason", reason)
+	}
+}
+
+func (q *request) subject() string {
+	if len(q.files) == 1 {
+		return q.files[0].Name + " " + q.files[0].Version
+	}
+	return termsafe.Count(len(q.files), "package")
+}
+
+// detail returns the controller's reason for a delay, if it has given one.
+func (q *request) detail() string {
+	if q.current.Answer == nil {
+		return ""
+	}
+	return termsafe.Line(q.current.Answer.Detail)
+}
+
+// A crowdedError is a refusal that a list with fewer incoming packages may not get.
+type crowdedError struct{ error }
+
+// verdict applies the answer to the stored list, and records what that answer allows.
+func (q *request) verdict() error {
+	if !q.current.isChecked() { // the controller assigns no policy for a list that is not ready
+		return nil
+	}
+	answer := q.current.answer()
+	var reasons []string
+	isOverLimit := false
+	for _, refused := range answer.Refused {
+		if namesPackage(q.files, refused.Package) {
+			reasons = append(reasons, fmt.Sprintf("%s %s %s", refused.Name, refused.Version, refused.Reason.Describe()))
+			isOverLimit = isOverLimit || refused.Reason == keylimestate.RefusedLimit
+		}
+	}
+	if isOverLimit {
+		return crowdedError{errors.New(strings.Join(reasons, "; "))}
+	}
+	if len(reasons) > 0 {
+		return errors.New(strings.Join(reasons, "; "))
+	}
+	// Incoming packages come first, so an answer that names any other package has left none of them out.
+	isOther := func(r keylimestate.Refusal) bool { return !namesPackage(q.current.list.Incoming, r.Package) }
+	if answer.RefusedCount > len(answer.Refused) && !slices.ContainsFunc(answer.Refused, isOther) {
+		return crowdedError{fmt.Errorf("the tenant's host has refused %s", termsafe.Count(answer.RefusedCount, "package"))}
+	}
+	q.record.Allowed = allowance{Time: time.Now()}
+	for _, f := range q.current.list.Incoming {
+		if !slices.ContainsFunc(answer.Refused, func(r keylimestate.Refusal) bool { return r.Package == f.Package }) {
+			q.record.Allowed.Digests = append(q.record.Allowed.Digests, f.SHA256)
+		}
+	}
+	return nil
+}
+
+func namesPackage(files []packagelist.File, p packagelist.Package) bool {
+	return slices.ContainsFunc(files, func(f packagelist.File) bool { return f.Package == p })
+}

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package aptgate
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"funlab.casa/omen/internal/shared/packagelist"
+)
+
+// maxStraysSize leaves most of a list to the packages.
+const maxStraysSize = packagelist.MaxSize / 8
+
+// covers reports whether a policy for the list allows everything that current names.
+func covers(list, current packagelist.List) bool {
+	named := slices.Clone(list.Installed)
+	for _, f := range list.Incoming {
+		named = append(named, f.Package)
+	}
+	return isSubset(current.Installed, named) &&
+		isSubset(current.ConfigFiles, slices.Concat(named, list.ConfigFiles)) &&
+		isSubset(current.Diversions, list.Diversions) &&
+		isSubset(current.Incoming, list.Incoming)
+}
+
+func isSubset[T comparable](part, whole []T) bool {
+	set := map[T]bool{}
+	for _, element := range whole {
+		set[element] = true
+	}
+	return !slices.ContainsFunc(part, func(element T) bool { return !set[element] })
+}
+
+// isSame reports whether two lists differ only in their time.
+func isSame(a, b packagelist.List) bool {
+	a.Time = b.Time
+	return a.String() == b.String()
+}
+
+func fits(list packagelist.List) bool {
+	list.Time = time.Unix(0, 1) // no time has a longer text
+	_, err := packagelist.Parse(list.String())
+	return err == nil
+}
+
+// withoutReplaced omits the installed versions of incoming packages, which halves the list of a release
+// upgrade. Their programs stay in the policy until the next prune, and the daemon names them again if the
+// upgrade fails.
+func withoutReplaced(list packagelist.List) packagelist.List {
+	list.Installed = slices.DeleteFunc(slices.Clone(list.Installed), func(p packagelist.Package) bool {
+		return slices.ContainsFunc(list.Incoming, func(f packagelist.File) bool { return f.Name == p.Name && f.Architecture == p.Architecture })
+	})
+	return list
+}
+
+// sampleStrays returns as many paths as a list can hold, and reports whether it has left any out. It prefers
+// /etc, which has the scheduled jobs, and then one path from each directory in turn.
+func sampleStrays(paths []string) (sample []string, hasMore bool) {
+	rank := map[string]int{}
+	seen := map[string]int{}
+	for _, name := range paths {
+		if !strings.HasPrefix(name, "/etc/") {
+			seen[path.Dir(name)]++
+			rank[name] = seen[path.Dir(name)]
+		}
+	}
+	size := 0
+	for _, name := range slices.SortedStableFunc(slices.Values(paths), func(a, b string) int { return cmp.Compare(rank[a], rank[b]) }) {
+		size += len(name)
+		if len(sample) < packagelist.MaxStrays && size <= maxStraysSize && packagelist.ValidPath(name) {
+			sample = append(sample, name)
+		}
+	}
+	return sample, len(sample) < len(paths)
+}
