@@ -165,6 +165,9 @@ func keylimeLines(a *keylimestatus.Attestation, findings []*health.Finding) []st
 	if a.Kept != "" {
 		lines = append(lines, "with "+a.Kept)
 	}
+	if a.Programs != nil {
+		lines = append(lines, fmt.Sprintf("attest_programs allows signed packages, and the additions in policy %q", a.Programs.Additions))
+	}
 	if a.Limit > 0 {
 		lines = append(lines, fmt.Sprintf("require_attestation = %q is in force", fleet.FormatLifetime(time.Duration(a.Limit)*time.Second)))
 	}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"funlab.casa/omen/attest/bootpolicy"
@@ -27,13 +28,14 @@ func printHostSummaries(w io.Writer, hosts []*snapshot.Host, findings []*health.
 	hasKeylime := slices.ContainsFunc(hosts, func(h *snapshot.Host) bool { return h.Keylime != nil })
 	heading := "NAME\tSTATE\tLAST SEEN\tEXPIRES\tCERTIFICATES"
 	if hasKeylime {
-		heading += "\tKEYLIME"
+		heading += "\tKEYLIME\tPROGRAMS"
 	}
 	termsafe.Fprintf(w, "%s\n", termsafe.Text(heading))
 	for _, h := range hosts {
 		termsafe.Fprintf(w, "%s\t%s\t%s\t%s\t%s", h.Name, paintState(w, h), formatLastLogin(h, now), summarizeExpiry(h, now), summarizeCertificates(h, hasFinding[h.Name]))
 		if hasKeylime {
-			termsafe.Fprintf(w, "\t%s", keylimeState(h))
+			state, _, _ := strings.Cut(keylimeState(h), " (") // the next column says what is checked
+			termsafe.Fprintf(w, "\t%s\t%s", state, formatProgramChecks(h))
 		}
 		termsafe.Fprintf(w, "\n")
 	}

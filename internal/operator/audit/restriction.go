@@ -31,12 +31,16 @@ func (a *auditor) checkRestrictedAccess() {
 	attestations := keylimestatus.NewAttestations(a.bao.Keylime())
 	cache := map[string][]string{}
 	var roles []string
+	needed := planner.UnattestedPolicy
 	for i, h := range a.hosts {
 		requirement := attestations.Requirement(h.Name)
 		if requirement == nil {
 			continue
 		}
 		roles = lists.Union(roles, requirement.Role)
+		if attestations.Record(h.Name).WantsPrograms() {
+			needed = planner.UnattestedPolicyWithList
+		}
 		if names := a.identityPolicies(a.entities[i], cache); len(names) > 0 {
 			a.addFinding(KindRestriction, "remove the policies from the host's identity entity and its groups, and add the rules that it needs to its own policy",
 				"%s keeps the policies %s while it is restricted, because they come from its identity", h.Name, strings.Join(names, ", "))
@@ -45,15 +49,15 @@ func (a *auditor) checkRestrictedAccess() {
 	if len(roles) == 0 {
 		return
 	}
-	a.checkUnattestedPolicy()
+	a.checkUnattestedPolicy(needed(a.bao.Fleet(), a.bao.Accessor))
 	for _, role := range roles {
 		a.checkDefaultPolicy(role)
 	}
 }
 
-// unattestedRules returns the rules that "omen apply" writes to [keylimestate.UnattestedPolicy].
+// unattestedRules returns the rules that "omen apply" may write to [keylimestate.UnattestedPolicy].
 func (a *auditor) unattestedRules() openbao.Rules {
-	rules, _ := openbao.ParseRules(planner.UnattestedPolicy(a.bao.Fleet(), a.bao.Accessor)) // generated rules always parse
+	rules, _ := openbao.ParseRules(planner.UnattestedPolicyWithList(a.bao.Fleet(), a.bao.Accessor)) // generated rules always parse
 	return rules
 }
 
@@ -64,13 +68,14 @@ func (a *auditor) withoutUnattestedRules(rules openbao.Rules) openbao.Rules {
 	return slices.DeleteFunc(slices.Clone(rules), func(r openbao.Rule) bool { return slices.ContainsFunc(wanted, r.Equal) })
 }
 
-func (a *auditor) checkUnattestedPolicy() {
+func (a *auditor) checkUnattestedPolicy(neededText string) {
 	const name = keylimestate.UnattestedPolicy
 	wanted := a.unattestedRules()
 	if paths := extraPaths(a.policies[name], func(r openbao.Rule) bool { return slices.ContainsFunc(wanted, r.Equal) }); len(paths) > 0 {
 		a.addFinding(KindRestriction, "restore the policy: omen apply", "the policy %s gives restricted hosts more than they need, through %s", name, strings.Join(paths, ", "))
 	}
-	if slices.ContainsFunc(wanted, func(r openbao.Rule) bool { return !slices.ContainsFunc(a.policies[name], r.Equal) }) {
+	needed, _ := openbao.ParseRules(neededText) // generated rules always parse
+	if slices.ContainsFunc(needed, func(r openbao.Rule) bool { return !slices.ContainsFunc(a.policies[name], r.Equal) }) {
 		a.addFinding(KindRestriction, "restore the policy: omen apply", "the policy %s lacks a rule that restricted hosts need to recover", name)
 	}
 }

@@ -13,6 +13,9 @@ type Code string
 // Unattested is the condition of a host that Keylime does not attest, or that OpenBao restricts for that reason.
 const Unattested Code = "unattested"
 
+// ProgramsUnchecked is the condition of a host whose attest_programs is not in effect.
+const ProgramsUnchecked Code = "programs-unchecked"
+
 // An ID identifies a condition of a host, so that a command with two sources shows the condition once.
 type ID struct {
 	Code Code

@@ -63,7 +63,7 @@ func (f *Fleet) AttestedHosts() []*Host {
 	return lists.Filter(f.Hosts, func(h *Host) bool { return h.Attest == On })
 }
 
-// parseKeylimeSetting parses one of the keys "attest", "require_attestation", "agent_version" and "push_agent".
+// parseKeylimeSetting parses one of the keys about the host's Keylime agent.
 func (h *Host) parseKeylimeSetting(key string, v value) *badValue {
 	text, isString := v.asString()
 	switch key {
@@ -76,6 +76,12 @@ func (h *Host) parseKeylimeSetting(key string, v value) *badValue {
 		}
 		if h.Attest == Unset {
 			return &badValue{"invalid value for attest", `use true, false or the name of a runtime policy, such as "base" (up to 80 letters, digits, dots, hyphens and underscores)`}
+		}
+		return nil
+	case "attest_programs":
+		h.AttestPrograms = v.asSwitch() == On
+		if v.asSwitch() == Unset {
+			return &badValue{"invalid value for attest_programs", "use true or false"}
 		}
 		return nil
 	case "require_attestation":
@@ -124,6 +130,7 @@ func (p *parser) checkKeylimeAgent(h *Host, table map[string]value) {
 		h.Attest = Unset
 		h.Policy = ""
 	}
+	p.checkAttestPrograms(h, table)
 	if h.RequireAttestation == On && h.Attest != On {
 		if _, ok := table["require_attestation"]; ok {
 			p.Add(h.LineOf("require_attestation"), "set attest for the host, or remove require_attestation", "%s has require_attestation but not attest", h.Name)

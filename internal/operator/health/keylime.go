@@ -34,6 +34,7 @@ func (c *checker) checkKeylime() {
 		if !h.IsBlocked() {
 			c.checkComingRestriction(h)
 			c.checkRequirement(h)
+			c.checkPrograms(h)
 		}
 	}
 	c.checkAttestationClock()
@@ -49,6 +50,27 @@ func (c *checker) checkKeylime() {
 	}
 	if known {
 		c.noteUnknownMachines(attestations.Unknown)
+	}
+}
+
+// checkPrograms names the next step of a host whose attest_programs is not in effect.
+func (c *checker) checkPrograms(h *host) {
+	if c.Keylime == nil {
+		return // checkKeylime reports the unreadable records
+	}
+	if entry := c.File.Find(h.Name); entry != nil && entry.AttestPrograms && !c.Keylime.Record(h.Name).WantsPrograms() {
+		c.add(Problem, StepKeylime, h.Name, "OpenBao does not have attest_programs, which %s sets.", c.File.File).withCommand(runline.Apply())
+		return
+	}
+	if h.Keylime == nil || h.Keylime.Programs == nil || !h.HasLoggedIn() {
+		return
+	}
+	if p := h.Keylime.Programs; p.Detail != "" {
+		f := c.add(Problem, StepKeylime, h.Name, "%s.", capitalize(p.Detail))
+		f.Condition.Code = condition.ProgramsUnchecked
+		f.Hint = p.Hint
+		f.Command = p.Command
+		f.OnHost = p.OnHost
 	}
 }
 

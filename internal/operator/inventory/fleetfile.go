@@ -76,6 +76,9 @@ func (h *Host) writeAttestation(out *strings.Builder) {
 	} else if h.Attest {
 		fmt.Fprint(out, "attest = true\n")
 	}
+	if h.AttestPrograms {
+		fmt.Fprint(out, "attest_programs = true\n")
+	}
 	if h.AttestationLimit > 0 {
 		writeSetting(out, "require_attestation", fleet.FormatLifetime(h.AttestationLimit))
 	}

@@ -40,8 +40,9 @@ type Host struct {
 	LoginKey    *loginkey.Status   // nil if OpenBao has no record of a login key
 	TTL         time.Duration
 
-	Attest           bool          // whether Omen manages the host's Keylime agent
-	Policy           string        // runtime policy, or ""
+	Attest           bool   // whether Omen manages the host's Keylime agent
+	Policy           string // runtime policy, or ""
+	AttestPrograms   bool
 	AttestationLimit time.Duration // zero without require_attestation
 
 	PushAgent    bool   // whether the host has a Keylime push model agent

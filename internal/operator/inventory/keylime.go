@@ -65,6 +65,7 @@ func (h *Host) hasAgentFor(settings *keylimestate.Settings) bool {
 func (h *Host) setAttestation(settings *keylimestate.Settings, requirement *keylimestate.RequirementStatus) {
 	h.Attest = true
 	h.Policy = settings.Policy
+	h.AttestPrograms = settings.Programs
 	h.PushAgent = settings.IsPushMode()
 	if !h.PushAgent && settings.Address != h.Names["agent"][0] {
 		h.Address = settings.Address

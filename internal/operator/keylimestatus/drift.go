@@ -3,7 +3,6 @@
 package keylimestatus
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -16,7 +15,7 @@ import (
 func (e attestationExplainer) explainAttested(a *Attestation) {
 	switch {
 	case e.NeedsAdd():
-		a.Detail = "the verifier does not use the host's current settings yet" + PolicySuffix(cmp.Or(KeptRuntimePolicy(e.Record, *e.Settings), e.Settings.Policy))
+		a.Detail = "the verifier does not use the host's current settings yet" + SettingsSuffix(e.Record, *e.Settings)
 		a.setHint("Omen adds the Keylime agent to the verifier again at its next poll, if the host is active.", runline.Command{})
 	case e.Status.Drifted:
 		a.Detail = "the Keylime agent was updated by hand, or a database was restored, so the host is now " + a.String()

@@ -32,7 +32,7 @@ func (p *hostPlanner) narrowPolicy(policy renderedPolicy, roles *rolePlan, grant
 		case p.isRoleRule(r): // the role decides what it signs, and these rules mark it as managed
 			allowed = pkiRoleRules(rolePathOf(r))
 		case p.isReportRule(r):
-			allowed = formatRule(report.Path(p.observed.AuthPath, p.name), "update") + p.controllerRule(p.host)
+			allowed = formatRule(report.Path(p.observed.AuthPath, p.name), "update") + p.listRule(p.name) + p.controllerRule(p.host)
 		case !slices.ContainsFunc(lost, r.Equal): // a kept grant, or the operator's own rule
 			continue
 		}
@@ -77,6 +77,10 @@ func (p *hostPlanner) planPolicyWithdrawal(narrowed string, roles *rolePlan, gra
 	for _, e := range grants.lost() {
 		step.announce(aboutAccess, "remove the permission to %s", describeGrant(e))
 		step.Effects = append(step.Effects, describeLoss(remaining, p.grantRules(p.name, e), describeGrant(e)))
+	}
+	for _, permission := range lists.Subtract(p.listPermissions(p.basePolicy()), p.listPermissions(narrowed)...) {
+		step.announce(aboutAccess, "remove the permission to %s", permission)
+		step.Effects = append(step.Effects, "the host has lost the rule that lets it "+permission)
 	}
 	for _, role := range roles.withdrawn {
 		step.Phase = min(step.Phase, p.withdrawalPhase(role))

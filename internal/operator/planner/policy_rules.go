@@ -33,6 +33,10 @@ func formatRule(path, capability string) string {
 	return fmt.Sprintf("path %q {\n  capabilities = [%q]\n}\n", path, capability)
 }
 
+func readWriteRule(path string) string {
+	return fmt.Sprintf("path %q {\n  capabilities = [\"read\", \"update\"]\n}\n", path)
+}
+
 // replaceManagedRules replaces the managed rules in the policy text with the desired rules, and
 // preserves all other text. If the managed rules differ only in formatting, it returns text
 // unchanged.

@@ -26,6 +26,8 @@ type Host struct {
 
 	// Keylime is set by [AddAttestations]. It is nil for a host without a Keylime agent.
 	Keylime *keylimestatus.Attestation `json:"keylime,omitempty"`
+	// ProgramChecks is set by [AddAttestations], for every host.
+	ProgramChecks keylimestatus.ProgramChecks `json:"programs,omitempty"`
 
 	secureBoot string // set by [LoadSecureBoot]
 }

@@ -22,9 +22,11 @@ func AddAttestations(bao *openbao.Client, hosts []*Host) *keylimestatus.Attestat
 	for _, h := range hosts {
 		h.Keylime = attestations.ForHost(h.Name, h.hasKeylimeAgent())
 		attestations.MarkIfWaiting(h.Keylime, time.Since(h.Enrolled))
+		attestations.ExplainPrograms(h.Keylime, h.Name, h.LastReport())
 		if denied && h.Keylime != nil {
 			h.Keylime = unreadableAttestation(bao, stored.Err)
 		}
+		h.ProgramChecks = h.Keylime.ProgramChecks()
 	}
 	if denied {
 		return nil

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package health
+
+import (
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/report"
+)
+
+func TestAttestProgramsIsProblemUntilProgramsAreChecked(t *testing.T) {
+	for want, stage := range map[string]keylimestate.Stage{
+		"OpenBao does not have attest_programs": "",
+		"Programs are not checked":              keylimestate.StageResolving,
+		"":                                      keylimestate.StageChecked,
+	} {
+		f := newFixture(t)
+		f.file.Hosts[0].AttestPrograms = true
+		f.web.Report.PackageManager = report.Apt
+		f.requireAttestation(func(s *keylimestate.Fleet) {
+			web := &s.Hosts[0]
+			web.Settings.Programs = stage != ""
+			web.Programs = &keylimestate.Programs{Stage: stage}
+			if stage == keylimestate.StageChecked {
+				web.Status.Policy = "omen-host-a"
+			}
+		})
+		f.Keylime.ExplainPrograms(f.web.Keylime, "web", f.web.LastReport())
+		got := ""
+		for _, finding := range Assess(f.Snapshot, f.file).Findings {
+			if finding.Level == Problem {
+				got += finding.Message
+			}
+		}
+		if !strings.HasPrefix(got, want) || (want == "") != (got == "") {
+			t.Errorf("%s: got %q, want %q", stage, got, want)
+		}
+	}
+}

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keylimestatus
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/packagelist"
+	"funlab.casa/omen/internal/shared/report"
+)
+
+// explain returns the state of an attested host with attest_programs, whose list has the given answer.
+func explain(answer keylimestate.Programs, change func(*keylimestate.Record, *report.Report)) *Attestation {
+	answer.List = "list"
+	record := keylimestate.Record{
+		Settings: &keylimestate.Settings{Programs: true}, Binding: &keylimestate.Binding{Managed: true}, ListDigest: "list", Programs: &answer,
+		Status: keylimestate.Status{State: keylimestate.Attested, Checks: keylimestate.ChecksIdentity},
+	}
+	reported := &report.Report{PackageManager: report.Apt, Programs: report.ProgramsMeasured}
+	if change != nil {
+		change(&record, reported)
+	}
+	index := NewAttestations(&keylimestate.Fleet{Poll: new(keylimestate.Poll), Hosts: []keylimestate.Host{{Name: "web", Active: true, Record: record}}})
+	a := index.ForHost("web", true)
+	index.ExplainPrograms(a, "web", reported)
+	return a
+}
+
+func withPolicy(name string) func(*keylimestate.Record, *report.Report) {
+	return func(r *keylimestate.Record, _ *report.Report) {
+		r.Status.Policy = name
+		r.Status.Checks = keylimestate.ChecksPrograms
+		r.Status.IMAPCR = keylimestate.IMAPCRRequired
+	}
+}
+
+func TestProgramsNameTheNextStep(t *testing.T) {
+	type (
+		answer = keylimestate.Programs
+		change = func(*keylimestate.Record, *report.Report)
+	)
+	reports := func(state report.ProgramsState) change {
+		return func(_ *keylimestate.Record, r *report.Report) { r.Programs = state }
+	}
+	withoutList := func(state report.ProgramsState) change {
+		return func(record *keylimestate.Record, r *report.Report) {
+			record.ListDigest = ""
+			record.Programs = nil
+			r.Programs = state
+		}
+	}
+	resolving := answer{Stage: keylimestate.StageResolving}
+	unlisted := answer{Stage: keylimestate.StageUnlisted, Paths: []string{"/etc/cron.weekly/x", "/opt/a\nb"}, PathCount: 5}
+	unresolved := answer{Stage: keylimestate.StageUnresolved, RefusedCount: 1, Refused: []keylimestate.Refusal{
+		{Package: packagelist.Package{Name: "curl", Version: "8"}, Reason: keylimestate.RefusedUnknown},
+	}}
+	for _, c := range []struct {
+		answer  answer
+		change  change
+		want    string
+		waiting bool
+	}{
+		{answer{}, withoutList(""), "omen-agent report", true},
+		{answer{}, withoutList(report.ProgramsMeasured), "has not sent its package list", true},
+		{answer{}, withoutList(report.ProgramsReboot), "and then reboot it", false},
+		{resolving, nil, "programs are not checked: the tenant's host is downloading", true},
+		{resolving, withPolicy("base"), "still checked against the host's earlier policy", true},
+		{resolving, reports(report.ProgramsNoIMA), "has no IMA log", false},
+		{resolving, reports(report.ProgramsRefused), "Sign the IMA policy", false},
+		{resolving, reports(report.ProgramsSitePolicyIdle), "own IMA policy measures no programs", false},
+		{resolving, reports(report.ProgramsFailed), "omen-agent status", false},
+		{resolving, func(_ *keylimestate.Record, r *report.Report) { *r = report.Report{} }, "too old", false},
+		{resolving, func(_ *keylimestate.Record, r *report.Report) { r.PackageManager = report.NoApt }, "does not use apt", false},
+		{answer{Stage: keylimestate.StageReboot}, reports(""), "needs a reboot", false},
+		{answer{Stage: keylimestate.StageReboot}, nil, "since the reboot", true},
+		{answer{Stage: keylimestate.StageSHA1}, nil, "ima_hash=sha256", false},
+		{unresolved, reports(report.ProgramsReboot), "1 package (curl 8 is in no signed package source", false},
+		{unlisted, nil, `5 files of the host ("/etc/cron.weekly/x", "/opt/a\nb", and 3 more)`, false},
+		{unlisted, nil, "omen runtime-policy add omen-local LIST", false},
+		{unlisted, func(r *keylimestate.Record, _ *report.Report) { r.Settings.Policy = "web" }, "omen runtime-policy add web LIST", false},
+		{unlisted, func(r *keylimestate.Record, _ *report.Report) { r.ListDigest = "newer" }, "is downloading", true},
+		{answer{Stage: keylimestate.StageBlocked, Detail: "the additions are signed"}, nil, "not checked: the additions are signed", false},
+		{answer{Stage: keylimestate.StageBlocked, Detail: "x", Assigned: true}, withPolicy("omen-host-a"), "does not follow its packages: x", false},
+		{answer{Stage: keylimestate.StageChecked, Detail: "x"}, withPolicy("omen-host-a"), "does not follow its packages: x", false},
+		{answer{Stage: keylimestate.StageChecked}, nil, "does not apply the host's own policy", true},
+	} {
+		p := explain(c.answer, c.change).Programs
+		if got := fmt.Sprint(p.Detail, " ", p.Hint, " ", p.Command); !strings.Contains(got, c.want) || p.Waiting != c.waiting {
+			t.Errorf("want %q and waiting=%t, got %+v", c.want, c.waiting, p)
+		}
+	}
+}
+
+// apt's cache may hold packages that are refused, and that no one installs.
+func TestCheckedHostHasNoProblem(t *testing.T) {
+	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1}, withPolicy("omen-host-a"))
+	if a.Programs.Detail != "" || a.ProgramChecks() != ProgramsChecked || a.String() != "attested by Keylime (programs checked)" {
+		t.Errorf("got %s with %+v", a, a.Programs)
+	}
+}
+
+func TestViolationHintNamesAdditions(t *testing.T) {
+	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked}, func(r *keylimestate.Record, _ *report.Report) {
+		r.Status = keylimestate.Status{State: keylimestate.Failing, Violation: true, Reason: "ima.validation.ima-ng.not_in_allowlist", Policy: "omen-host-a"}
+	})
+	if a.Command != "omen runtime-policy check omen-local web" || a.ProgramChecks() != ProgramsNotChecked {
+		t.Errorf("got %+v", a)
+	}
+}
