@@ -106,8 +106,8 @@ func lifecycleMetrics(hosts int) []namedMetric {
 var defaultSections = []section{
 	{
 		"Verification, by itself",
-		"Processor time of one process, garbage collection included, in slices of 40 ms taken in turn; the same proof of a TPM " +
-			"(RSA-2048 EK with a chain of two RSA-3072 certificates, 16 PCRs, an event log of 45 kB with 116 events) for each verifier. " +
+		"The verifiers take turns of 40 ms, so that other load affects them equally. The figures are the CPU time of one process, including garbage collection. Each verifier checks the same proof of a TPM " +
+			"(RSA-2048 EK with a chain of two RSA-3072 certificates, 16 PCRs, an event log of 45 kB with 116 events). " +
 			"Omen's share includes the verdict of a boot policy and the Secure Boot state, go-tpm-tools' its machine state; go-attestation is not asked for its Secure Boot state.",
 		[]namedMetric{
 			{"verify_renewal_over_signatures", atMost(1.15, "all that a renewal makes the server compute ÷ one bare ECDSA P-256 and one bare Ed25519 verification")},
@@ -118,7 +118,7 @@ var defaultSections = []section{
 	},
 	{
 		"Logins through OpenBao",
-		"Rate of the tpm method's logins, challenge and login counted as one, ÷ the rate of the other's on the same server, in slices taken in turn. " +
+		"Rate of the tpm method's logins, challenge and login counted as one, ÷ the rate of the other's on the same server. The two methods are measured alternately. " +
 			"The null plugin is served by the same code as the TPM method, and returns responses of the same size, but checks nothing. The difference is the check of the quote's and the login key's signatures, and the strict decoding of both requests. single is one node, raft3 the leader of three; c1 and c16 are the callers. " +
 			"The servers keep their data on a disk and write an audit log; servers and callers share the machine. A caller keeps its connection and signs with a key in memory.",
 		[]namedMetric{
@@ -262,7 +262,7 @@ var defaultSections = []section{
 	},
 	{
 		"Services that restart",
-		"In a private network, with Keylime's own verifier and registrar: the longest time in which no client completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. In turn.",
+		"In a private network, with Keylime's own verifier and registrar: the longest time in which no client completes a TLS handshake, while omen-agent renews the service's certificate (stop, start, probes) ÷ while the service is only stopped by TERM and started again. The two cases are measured alternately.",
 		[]namedMetric{
 			{"restart_over_bare_verifier", atMost(1.1, "the verifier")},
 			{"restart_over_bare_registrar", atMost(1.1, "the registrar")},
@@ -297,7 +297,7 @@ var defaultSections = []section{
 		[]namedMetric{
 			{"first_host_commands", atMost(5, "commands typed until the first host serves, the server's part included")},
 			{"next_host_commands", atMost(0, "commands typed on a further host that ssh reaches")},
-			{"next_host_commands_no_ssh", atMost(2, "commands for one that ssh does not reach: the line by which hosts join, and the approval")},
+			{"next_host_commands_no_ssh", atMost(2, "commands for a further host without SSH: the join command and the approval")},
 			{"next_host_fleet_lines", atMost(2, "lines of fleet.toml for a further host")},
 			{"host_files_by_hand", atMost(0, "files that you write on a host, besides nginx's own configuration")},
 			{"safe_site_commands", atMost(6, "commands from the end of the quick start through the checklist's first five items")},

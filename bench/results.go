@@ -121,12 +121,12 @@ func (b *bench) renderMarkdown() string {
 		out.WriteString("- `make bench-scale`, for the runs with 10,000 or more hosts: " + b.scaleMachine)
 	}
 	out.WriteString("\n`make bench-short` repeats a part of the measurements in minutes. " +
-		"Unless a section says otherwise, a ratio is the median of pairs taken in turn in one run. Times and sizes will differ on another machine, so compare them only within one run. [results.json](results.json) has the raw observations.\n")
+		"Unless a section says otherwise, a run measures the two sides of a ratio alternately, and reports the median of those pairs. Times and sizes will differ on another machine, so compare them only within one run. [results.json](results.json) has the raw observations.\n")
 	if b.short {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
 	}
 	if len(b.reusedGroups) > 0 {
-		fmt.Fprintf(&out, "\nThese groups were measured separately: %s.\n", strings.Join(b.reusedGroups, ", "))
+		fmt.Fprintf(&out, "\nThe figures of these groups, which `make bench ONLY=` names, are from earlier runs and may be older than that date: %s.\n", strings.Join(b.reusedGroups, ", "))
 	}
 	b.writeSizingTable(&out)
 	for _, s := range sections {
