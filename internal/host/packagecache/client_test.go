@@ -127,6 +127,16 @@ func TestFailingUnitIsAnErrorUntilItAnswers(t *testing.T) {
 	f.expect("pending")(f.ask("db", tool))
 }
 
+func TestUnitsFailureIsForgottenOnceNothingIsPending(t *testing.T) {
+	f := newFixture(t)
+	first, second := f.publish("first"), f.publish("second")
+	f.expect("resolved")(f.resolve("web", first))
+	f.client.queue.failure = errors.New("the unit has failed")
+	f.expectError("pending", "the unit has failed")(f.ask("web", second))
+	f.expect("resolved")(f.ask("web", first))
+	f.expect("pending")(f.ask("web", second))
+}
+
 func TestSilentUnitBecomesAnError(t *testing.T) {
 	f := newFixture(t)
 	f.expect("pending")(f.ask("web", named("tool")))

@@ -16,6 +16,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/packagelist"
@@ -45,6 +47,7 @@ func (r *run) download(p packagelist.Package) *download {
 
 // fetch adds the builds to a package's record, and returns the record.
 func (j *job) fetch(ctx context.Context, want Want, builds []build) (record, error) {
+	markUsed(j.packages, digest(want.Package)) // or it could expire before the daemon reads the answer
 	if len(builds) == 0 {
 		return readRecord(j.packages, want)
 	}
@@ -88,6 +91,9 @@ func (j *job) addBuild(ctx context.Context, to *record, p packagelist.Package, b
 	}
 	j.downloadSlots <- struct{}{}
 	defer func() { <-j.downloadSlots }()
+	if err := checkFreeSpace(j.statePath(tempDir), b.size); err != nil {
+		return err
+	}
 	file := j.statePath(tempDir, rand.Text()+".deb")
 	defer func() {
 		_ = os.Remove(file)
@@ -112,6 +118,18 @@ func (j *job) addBuild(ctx context.Context, to *record, p packagelist.Package, b
 	}
 	*to = merged
 	j.Log.Info("downloaded a package", "package", p.String(), "sha256", b.sha256, "source", b.apt.source.path, "host", j.request.Host)
+	return nil
+}
+
+// checkFreeSpace keeps a host from filling a disk, which may also be OpenBao's, by naming a large package.
+func checkFreeSpace(dir string, size int64) error {
+	var stat unix.Statfs_t
+	if err := unix.Statfs(dir, &stat); err != nil {
+		return err
+	}
+	if uint64(size) > stat.Bavail*uint64(stat.Bsize)/2 {
+		return fmt.Errorf("its %d bytes would take more than half of the free space in %s", size, stateDir)
+	}
 	return nil
 }
 

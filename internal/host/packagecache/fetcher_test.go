@@ -11,12 +11,14 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/testutil/aptrepo"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/internal/testutil/wait"
 )
 
@@ -422,4 +424,26 @@ func TestPackageExpires90DaysAfterItsLastUse(t *testing.T) {
 	}
 	f.expect("resolved")(f.resolve("web", used))
 	f.expect("resolved resolved pending")(f.ask("web", used, recent, unused))
+}
+
+// A restored backup has only the packages' files, which may be old.
+func TestRestoredPackageResolvesWithoutItsSource(t *testing.T) {
+	f := newFixture(t)
+	tool := named("tool")
+	restored := record{builds: []string{"0"}, programs: allowlist.List{entry("/usr/bin/tool", ""): true}}
+	f.write(strings.TrimPrefix(f.recordPath(tool), f.root), string(restored.encode()))
+	must.OK(t, os.Chtimes(f.recordPath(tool), time.Time{}, time.Now().AddDate(-1, 0, 0)))
+	f.expect("resolved")(f.resolve("web", tool))
+}
+
+func TestDownloadLeavesHalfOfTheFreeSpace(t *testing.T) {
+	f := newFixture(t)
+	testenv.Require(t, testenv.Root())
+	must.OK(t, os.MkdirAll(f.root+stateDir, 0o700))
+	must.OK(t, syscall.Mount("tmpfs", f.root+stateDir, "tmpfs", 0, "size=4m"))
+	defer func() { must.OK(t, syscall.Unmount(f.root+stateDir, syscall.MNT_DETACH)) }()
+	must.OK(t, os.WriteFile(f.repo.Dir+"/large.deb", make([]byte, 3<<20), 0o644))
+	f.repo.AddFile(t, named("large").Package, "large.deb")
+	f.expectError("pending resolved", "free space")(f.resolve("web", named("large"), f.publish("tool")))
+	f.expectDownloads(1)
 }

@@ -145,7 +145,10 @@ func (s *indexStanza) addLine(line string) {
 	case "architecture":
 		s.Architecture = value
 	case "version":
-		s.Version = strings.TrimPrefix(value, "0:") // dpkg omits this epoch
+		s.Version = value
+		if strings.Count(value, ":") == 1 {
+			s.Version = strings.TrimPrefix(value, "0:") // dpkg omits this epoch
+		}
 	case "sha256":
 		s.SHA256 = strings.ToLower(value)
 	case "filename":

@@ -142,10 +142,13 @@ func (q *queue) acknowledge(host, file string) {
 	}
 }
 
-// withdraw removes the host's request, if it has one.
+// withdraw removes the request of a host that has all its results, which may be before the unit's answer.
 func (q *queue) withdraw(host string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if _, ok := q.open[host]; ok {
+		q.failure = nil
+	}
 	q.remove(host)
 }
 
