@@ -45,6 +45,7 @@ type fakeBao struct {
 	restriction string   // cause for which tokens are restricted, or ""
 	loginKey    string   // what the tokens' metadata has about the login key
 	programs    string   // what the tokens' metadata has about attest_programs
+	packages    []string // queued responses about the list of packages, as JSON or "denied"
 	roleJSON    string   // JSON of pki_int/roles/spire.nginx; if "", reads are denied
 	// rejectIntermediates, if set, is the rule under which a challenge request with EK
 	// intermediates is rejected.
@@ -116,6 +117,8 @@ func (b *fakeBao) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		b.reports = append(b.reports, decoded)
 		writeJSON(w, map[string]any{"data": map[string]any{"at": time.Now()}})
+	case "auth/tpm/host/spire/packages":
+		b.handlePackages(w)
 	case "pki_int/ca_chain":
 		writeError(w, 404, "no handler for route")
 	case "kv/data/hosts/spire/wifi", "kv/data/shared/wifi":

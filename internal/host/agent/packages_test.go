@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"funlab.casa/omen/internal/host/aptgate"
+	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/testutil/must"
+)
+
+func (b *fakeBao) handlePackages(w http.ResponseWriter) {
+	switch response := popScript(&b.packages); response {
+	case "denied":
+		writeError(w, http.StatusForbidden, "permission denied")
+	case "":
+		writeJSON(w, map[string]any{"data": keylimestate.PackageStatus{Enabled: true, Digest: "stored"}})
+	default:
+		writeJSON(w, map[string]any{"data": json.RawMessage(response)})
+	}
+}
+
+func TestOnlyOpenBaoExemptsHostFromHook(t *testing.T) {
+	f, server := newAptHost(t)
+	for _, tc := range []struct {
+		login, programs, response string
+		wantExempt                bool
+	}{
+		{programs: "", wantExempt: true},
+		{login: "host-disabled", programs: "none", wantExempt: true},
+		{login: "host-unknown", programs: "none", wantExempt: true},
+		{response: `{"enabled": false}`, programs: "none", wantExempt: true},
+		{response: `{"enabled": true, "quarantined": true}`, programs: "none", wantExempt: true},
+		{login: "boot-policy", programs: "none"},
+		{login: "internal", programs: "none"},
+		{response: "denied", programs: "none"},
+	} {
+		server.loginScript = slices.Repeat([]string{tc.login}, 3)
+		server.programs = tc.programs
+		server.packages = []string{tc.response}
+		_, err := f.PackageGate().Server.Read(t.Context(), false)
+		if err == nil || errors.Is(err, aptgate.ErrExempt) != tc.wantExempt {
+			t.Errorf("%+v: got %v", tc, err)
+		}
+	}
+}
+
+func TestWaitForAnswerOutlastsToken(t *testing.T) {
+	f, server := newAptHost(t)
+	server.programs = keylimestate.NoList
+	p := &packageServer{agent: f.Agent}
+	wantLogins := func(want int) {
+		t.Helper()
+		must.Get(p.Read(t.Context(), false))(t)
+		if len(server.logins) != want {
+			t.Fatalf("%d logins, want %d", len(server.logins), want)
+		}
+	}
+	wantLogins(1)
+	wantLogins(1)
+	p.session.Expiry = time.Now()
+	wantLogins(2)
+	server.packages = []string{"denied"}
+	wantLogins(3)
+}
+
+func TestDaemonLearnsOfLostListAndQuarantine(t *testing.T) {
+	f, server := newAptHost(t)
+	if news := f.PackageNews(f.State()); news.Gate != nil {
+		t.Error("a host without the setting sends a list")
+	}
+	wantDigest := func(want string) {
+		t.Helper()
+		if news := f.PackageNews(f.State()); news.Gate == nil || news.Digest != want {
+			t.Fatalf("got %+v, want the digest %q", news, want)
+		}
+	}
+	server.programs = keylimestate.NoList
+	must.Get(f.PackageGate().Server.Write(t.Context(), "list"))(t)
+	wantDigest("stored")
+	must.OK(t, f.CheckIn(t.Context()))
+	wantDigest(keylimestate.NoList)
+	server.loginScript = slices.Repeat([]string{"host-disabled"}, 3)
+	_ = f.CheckIn(t.Context())
+	wantDigest("")
+}
+
+func TestRefusedInstallationIsReportedUntilSettingEnds(t *testing.T) {
+	f, server := newAptHost(t)
+	dir := filepath.Join(f.root(), "var/lib/omen-agent/state/packages")
+	must.OK(t, os.MkdirAll(dir, 0o700))
+	writePrivateFile(t, dir+"/record.json", fmt.Sprintf(`{"refused": {"time": %q, "reason": "unknown"}}`, f.now().Format(time.RFC3339)))
+	for _, programs := range []string{keylimestate.NoList, ""} {
+		server.programs = programs
+		r := must.Get(f.Report(t.Context()))(t)
+		if _, isReported := r.Alarm(string(AlarmPackages)); isReported != (programs != "") {
+			t.Errorf("with the metadata %q, the report has %+v", programs, r.Alarms)
+		}
+	}
+}
