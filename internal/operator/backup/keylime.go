@@ -34,12 +34,17 @@ type keylimeServer struct {
 	database string
 }
 
-// keylimeServers returns the servers that the machine starts at boot.
+// keylimeServers returns the servers that the machine may run. Anything can start a server, so it is enough
+// that omen-agent has configured it, or that it has created its database.
 func (m Machine) keylimeServers() (servers []keylimeServer) {
 	for _, profile := range keylime.Profiles() {
 		database, isServer := map[string]string{keylime.Verifier: VerifierDatabase, keylime.Registrar: registrarDatabase}[profile.Name]
-		hasQuadlet := exists(m.Path(quadletOf(profile)))
-		if isServer && (hasQuadlet || slices.ContainsFunc(profile.Units, m.isEnabled)) {
+		if !isServer {
+			continue
+		}
+		traces := []string{quadletOf(profile), path.Join(keylime.ConfigDir, profile.Component+".conf.d", keylime.DropInFile), path.Join(keylimeDataDir, database)}
+		hasTrace := slices.ContainsFunc(traces, func(name string) bool { return exists(m.Path(name)) })
+		if hasTrace || slices.ContainsFunc(profile.Units, m.isEnabled) {
 			servers = append(servers, keylimeServer{profile, database})
 		}
 	}
@@ -86,6 +91,9 @@ func (c *collector) addKeylimeSettings(servers []keylimeServer) error {
 	})
 }
 
+const missingDatabaseHint = "if the server keeps its data elsewhere, as in a container of your own, " + keylimeDataDir + " must be a symlink to that directory. " +
+	`If the server has left this machine, see "Move Keylime's servers to another host" in /usr/share/doc/omen/docs/keylime.md`
+
 func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer) error {
 	dir, err := c.KeylimeDataDir(ctx)
 	if err != nil {
@@ -109,6 +117,9 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 			file = filepath.Join(dir, inDataDir)
 		default:
 			file = c.Path(file)
+		}
+		if !exists(file) {
+			return errhint.Errorf(missingDatabaseHint, "the %s's database %s does not exist", server.Component, file)
 		}
 		if err := c.addDatabase(ctx, server.database, file); err != nil {
 			return err
