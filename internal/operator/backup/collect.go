@@ -4,7 +4,6 @@ package backup
 
 import (
 	"archive/tar"
-	"bytes"
 	"context"
 	"encoding/json/v2"
 	"fmt"
@@ -209,24 +208,14 @@ func (c *collector) addFile(group Group, name, source string) error {
 		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which has an SSH key")
 		return nil
 	}
+	if c.mayBeSSHKey(name, source, content) {
+		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which may be an SSH key, because it has no certificate and no server's configuration names it")
+		return nil
+	}
 	if err := c.addEntry(group, path.Dir(name), filepath.Dir(source), nil); err != nil {
 		return err
 	}
 	return c.addEntry(group, name, source, content)
-}
-
-// isSSHKey reports whether a file has a private key for SSH. In the older PEM formats, such a key looks like
-// a TLS key, so only its name or its public half gives it away.
-func isSSHKey(path string, content []byte) bool {
-	if bytes.Contains(content, []byte("BEGIN OPENSSH PRIVATE KEY")) {
-		return true
-	}
-	if !bytes.Contains(content, []byte("PRIVATE KEY")) {
-		return false
-	}
-	public, _ := safefs.ReadFile(path+".pub", maxFileSize) // most files have none
-	hasPublicHalf := bytes.HasPrefix(public, []byte("ssh-")) || bytes.HasPrefix(public, []byte("ecdsa-sha2-"))
-	return hasPublicHalf || strings.HasPrefix(filepath.Base(path), "id_")
 }
 
 // addEntry adds one file or directory with the owner and mode of source, unless the archive has it already.
