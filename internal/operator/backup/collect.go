@@ -25,7 +25,8 @@ type Group string
 // The groups of an archive.
 const (
 	MachineFiles    Group = "machine"      // the files of OpenBao and of Omen's jobs, by their absolute paths
-	SitePrograms    Group = "programs"     // the alert and copy programs, which never replace a file of a package
+	SitePrograms    Group = "programs"     // the alert and copy programs, and apt's keys and passwords, which never replace a file
+	AptSources      Group = "apt-sources"  // the apt sources of a tenant's host, by their absolute paths
 	KeylimeSettings Group = "keylime"      // the settings of Keylime's servers, by their absolute paths
 	KeylimeData     Group = "keylime-data" // the databases, by their paths in Keylime's data directory
 )
@@ -58,6 +59,7 @@ func (c *collector) collect(ctx context.Context, files *tar.Writer) {
 	if c.manifest.OpenBao != nil {
 		c.savePart("OpenBao's configuration", c.addOpenBao)
 	}
+	c.savePart("the package sources and checksums", c.addPackageFiles)
 	c.addKeylime(ctx)
 }
 
@@ -221,15 +223,22 @@ func (c *collector) addFile(group Group, name, source string) error {
 // addEntry adds one file or directory with the owner and mode of source, unless the archive has it already.
 func (c *collector) addEntry(group Group, name, source string, content []byte) error {
 	header, err := newHeader(group, name, source)
-	if err != nil || c.added[header.Name] {
+	if err != nil {
 		return err
+	}
+	return c.writeEntry(header, content)
+}
+
+func (c *collector) writeEntry(header *tar.Header, content []byte) error {
+	if c.added[header.Name] {
+		return nil
 	}
 	c.added[header.Name] = true
 	header.Size = int64(len(content))
 	if err := c.files.WriteHeader(header); err != nil {
 		return err
 	}
-	_, err = c.files.Write(content)
+	_, err := c.files.Write(content)
 	return err
 }
 

@@ -60,7 +60,7 @@ func (m Machine) readLines(patterns ...string) (lines []string) {
 		names, _ := filepath.Glob(m.Path(pattern)) // the patterns are valid
 		for _, name := range names {
 			text, _ := safefs.ReadFile(name, maxFileSize) // the job fails when it cannot save that file
-			lines = slices.AppendSeq(lines, strings.Lines(string(text)))
+			lines = slices.AppendSeq(lines, strings.SplitSeq(string(text), "\n"))
 		}
 	}
 	return lines

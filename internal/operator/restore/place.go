@@ -150,6 +150,9 @@ func (r *Restore) placeMachineFiles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := r.placeAptSources(); err != nil {
+		return err
+	}
 	if err := r.placeFleetFiles(); err != nil {
 		return err
 	}

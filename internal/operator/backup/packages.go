@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"archive/tar"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"strings"
+
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// The files from which the tenant's host learns which programs a package has. Package packagecache reads them.
+const (
+	// PackageSourcesDir holds the apt sources that hosts use besides those of the tenant's host.
+	PackageSourcesDir = "/etc/omen-agent/package-sources.d"
+
+	packageCacheDir = "/var/lib/omen-agent-packages"
+	packageRecords  = "packages" // in packageCacheDir
+)
+
+// checksumsDir holds the checksums of the Keylime agent's image, until a runtime policy needs them.
+const checksumsDir = "/var/lib/omen-checksums"
+
+// addPackageFiles adds what attest_programs needs, and Omen cannot download again.
+func (c *collector) addPackageFiles() error {
+	if err := c.addTree(MachineFiles, checksumsDir, nil); err != nil {
+		return err
+	}
+	if err := c.addSources(MachineFiles, PackageSourcesDir); err != nil {
+		return err
+	}
+	if !exists(c.Path(packageCacheDir)) { // no host has named a package to this machine
+		return nil
+	}
+	for _, name := range []string{"/etc/apt/sources.list", "/etc/apt/sources.list.d"} {
+		if err := c.addSources(AptSources, name); err != nil {
+			return err
+		}
+	}
+	for _, name := range []string{"/etc/apt/trusted.gpg", "/etc/apt/trusted.gpg.d", "/etc/apt/auth.conf", "/etc/apt/auth.conf.d"} {
+		if err := c.addTree(SitePrograms, name, nil); err != nil {
+			return err
+		}
+	}
+	return c.addPackageRecords()
+}
+
+// signedByPattern matches the value of Signed-By in both formats of apt's sources, with its continuation lines.
+var signedByPattern = regexp.MustCompile(`(?im)^signed-by:(.*(?:\n[ \t].*)*)|^[^#\n]*signed-by\+?=([^\s\]]+)`)
+
+// addSources adds a file of apt sources, or a directory of such files, and the keys that they name.
+func (c *collector) addSources(group Group, name string) error {
+	if err := c.addTree(group, name, nil); err != nil {
+		return err
+	}
+	text := strings.Join(c.readLines(name, name+"/*"), "\n")
+	isSeparator := func(r rune) bool { return strings.ContainsRune(" \t\r\n\",", r) }
+	for _, match := range signedByPattern.FindAllStringSubmatch(text, -1) {
+		for key := range strings.FieldsFuncSeq(match[1]+match[2], isSeparator) {
+			info, err := os.Stat(c.Path(key))
+			if isFile := path.IsAbs(key) && err == nil && info.Mode().IsRegular(); !isFile { // a fingerprint, or a part of an inline key
+				continue
+			}
+			if err := c.addFile(SitePrograms, key, c.Path(key)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// addPackageRecords adds the digests of each package, which may have left its archive. It follows no symlink
+// inside the cache, because the cache's user handles files from the network.
+func (c *collector) addPackageRecords() error {
+	cache, err := safefs.Open(c.Path("/"), packageCacheDir)
+	if err != nil {
+		return err
+	}
+	defer cache.Close()
+	records, err := cache.OpenSubdir(packageRecords)
+	if err != nil {
+		return safefs.IgnoreNotExist(err)
+	}
+	defer records.Close()
+	names, err := records.Names()
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		record, err := records.Read(name, maxFileSize)
+		if strings.HasPrefix(name, ".") || errors.Is(err, fs.ErrNotExist) { // a temporary file, or a record that has just expired
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		// The record gets root as its owner. systemd hands the directory to the unit's user at its next start.
+		header := &tar.Header{Name: string(MachineFiles) + path.Join(packageCacheDir, packageRecords, name), Mode: 0o644, ModTime: c.manifest.Time}
+		if err := c.writeEntry(header, record.Content); err != nil {
+			return err
+		}
+	}
+	return nil
+}
