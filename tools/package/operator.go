@@ -13,6 +13,10 @@ import (
 // operatorPackage returns the spec of the omen package. Its systemd units are inactive until an
 // operator runs "omen auto-unseal" or enables a timer.
 func operatorPackage(generated generatedFiles) packageSpec {
+	const (
+		keepUpdates    = "dist/omen/keep-updates.sh"
+		restoreUpdates = "dist/omen/restore-updates.sh"
+	)
 	return packageSpec{
 		program: program.Operator, section: "admin", binaryPath: "/usr/bin/" + program.Operator,
 		summary: "manage the certificates of a fleet of hosts in OpenBao",
@@ -40,9 +44,6 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			// directory.
 			{path: "/usr/share/omen/prometheus/omen.rules.yml", source: "dist/prometheus/omen.rules.yml"},
 			{path: "/usr/share/omen/grafana/omen.json", source: "dist/grafana/omen.json"},
-			{path: "/usr/share/omen/updates/omen-updates.sh", source: "dist/updates/omen-updates.sh"},
-			{path: "/usr/share/omen/updates/omen-updates.service", source: "dist/updates/omen-updates.service"},
-			{path: "/usr/share/omen/updates/omen-updates.timer", source: "dist/updates/omen-updates.timer"},
 			// The manual installs Keylime's servers from the same files as the tests.
 			{path: "/usr/share/omen/keylime/requirements.txt", source: "test/setup/requirements.txt"},
 			{path: "/usr/share/omen/keylime/requirements-source.txt", source: "test/setup/requirements-source.txt"},
@@ -72,8 +73,11 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			"rpm": {{path: "/usr/share/zsh/site-functions/_omen", content: generated.zsh}},
 		},
 		scripts: map[string]map[string][]string{
-			"deb": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/prerm.sh"}, "postrm": {"dist/omen/postrm.sh"}},
-			"rpm": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/preun.sh"}, "postrm": {"dist/omen/postun.sh"}},
+			"deb": {"preinst": {keepUpdates}, "postinst": {"dist/omen/post.sh", restoreUpdates}, "prerm": {"dist/omen/prerm.sh"}, "postrm": {"dist/omen/postrm.sh"}},
+			"rpm": {
+				"preinst": {keepUpdates}, "postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/preun.sh"}, "postrm": {"dist/omen/postun.sh"},
+				"posttrans": {restoreUpdates},
+			},
 		},
 		recommends:       map[string][]string{"deb": {"openssh-client", "sqlite3"}, "rpm": {"openssh-clients", "sqlite"}},
 		lintianOverrides: "dist/deb/omen.lintian-overrides",

@@ -259,7 +259,7 @@ func TestUnreadableSectionIsNeitherHealthyNorBroken(t *testing.T) {
 }
 
 func TestOnlyFailedBackupIsOfferedAgain(t *testing.T) {
-	for unit, want := range map[string]bool{jobs.BackupUnit: true, "omen-updates.service": false, "omen-auto-unseal.service": false} {
+	for unit, want := range map[string]bool{jobs.BackupUnit: true, "omen-auto-unseal.service": false} {
 		f := newFixture(t)
 		f.Jobs.Value = []string{unit}
 		r := Assess(f.Snapshot, f.file)

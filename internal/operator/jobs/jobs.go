@@ -36,7 +36,6 @@ const (
 // jobs pairs each unit with the unit that is enabled or active if the job is turned on.
 var jobs = []struct{ unit, trigger string }{
 	{BackupUnit, backupTimer},
-	{"omen-updates.service", "omen-updates.timer"},
 	{autoUnsealUnit, autoUnsealUnit}, // OpenBao's unit wants it
 	{StatusUnit, statusTimer},
 }
