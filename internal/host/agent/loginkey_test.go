@@ -29,7 +29,7 @@ func (f secretsFixture) lastLogin() *attest.LoginRequest {
 
 func TestLoginCreatesAndOffersLoginKey(t *testing.T) {
 	f := newSecretsFixture(t, "/dev/shm")
-	f.loginKeyRoot = f.root()
+	f.loginFilesRoot = f.root()
 	f.mustFetch("value")
 	key, login := f.storedLoginKey().Public, f.lastLogin()
 	if login.LoginKey != string(key) || !login.LoginKeyVolatile || !key.Verify(login.Quote, login.LoginKeySignature) {

@@ -52,7 +52,7 @@ func (a *Agent) syncProgramFiles(isWanted bool) {
 		sync = programfiles.Install
 	}
 	record := programsRecord{AttestsPrograms: isWanted}
-	if err := sync(a.root()); err != nil {
+	if err := sync(a.loginFilesRoot); err != nil {
 		record.ProgramsFault = err.Error()
 	}
 	previous := a.loadState().programsRecord

@@ -52,7 +52,7 @@ func newTestAgent(c *config.Config, i *install.Installer, state string) *Agent {
 	a, _ := NewReadOnly(new(config.Config), "", slog.New(slog.DiscardHandler))
 	a.config = c
 	a.installer = i
-	a.loginKeyRoot = filepath.Dir(state)
+	a.loginFilesRoot = filepath.Dir(state)
 	a.tpm = tpmDevice{Device: "unix:" + filepath.Join(state, "no-tpm"), StateDir: state}
 	return a
 }

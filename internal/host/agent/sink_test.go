@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/rundir"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/testutil/must"
@@ -57,6 +58,7 @@ func diskTempDir(t *testing.T) string {
 func newSinkFixture(t *testing.T, bao *fakeBao, file string) (*loginFixture, config.Sink) {
 	t.Helper()
 	f := newLoginFixture(t, bao)
+	f.installer = &install.Installer{StateDir: filepath.Join(t.TempDir(), "sets")} // sinks need the real accounts and /dev/shm
 	sink := config.Sink{Role: "bao-agent", File: file, Owner: "daemon:nogroup"}
 	f.config.Sinks = []config.Sink{sink}
 	return f, sink
