@@ -5,6 +5,7 @@ package keylimestatus
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -157,6 +158,9 @@ func (p *Programs) explainStage(answer keylimestate.Programs, r *report.Report) 
 	switch answer.Stage {
 	case keylimestate.StageUnresolved:
 		p.ask(describeRefusals(answer), p.unresolvedHint())
+		if slices.ContainsFunc(answer.Refused, func(r keylimestate.Refusal) bool { return r.Name == "omen-agent" }) {
+			p.Hint += "\nTo allow omen-agent's own package, name the host in \"omen apply --package FILE\"."
+		}
 	case keylimestate.StageReboot:
 		p.askForReboot()
 		if r != nil && (r.Programs == report.ProgramsMeasured || r.Programs == report.ProgramsSitePolicy) {
@@ -168,6 +172,9 @@ func (p *Programs) explainStage(answer keylimestate.Programs, r *report.Report) 
 		p.Paths = answer.Paths
 		p.ask(describePaths(answer), "If the host should have these files, make a list of trusted copies with sha256sum. Then run on the tenant's host: "+
 			termsafe.Command("omen", "runtime-policy", "add", p.Additions, "LIST")+"\nOtherwise remove the files, and reboot the host. "+seeStraysHint)
+		if slices.Contains(answer.Paths, "/usr/bin/keylime_agent") {
+			p.Hint += "\nIf omen-setup has installed the Keylime agent, run the same \"omen-setup keylime-agent\" again, which allows its image."
+		}
 	case keylimestate.StageBlocked:
 		p.ask(answer.Detail, tenantJournalHint)
 	case keylimestate.StageAssigning:

@@ -79,6 +79,8 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 		{answer{Stage: keylimestate.StageSHA1}, nil, "ima_hash=sha256", false},
 		{unresolved, reports(report.ProgramsReboot), "1 package (curl 8 is in no signed package source", false},
 		{unlisted, nil, `5 files of the host ("/etc/cron.weekly/x", "/opt/a\nb", and 3 more)`, false},
+		{answer{Stage: keylimestate.StageUnlisted, Paths: []string{"/usr/bin/keylime_agent"}, PathCount: 1}, nil, "omen-setup keylime-agent", false},
+		{answer{Stage: keylimestate.StageUnresolved, Refused: []keylimestate.Refusal{{Name: "omen-agent"}}, RefusedCount: 1}, nil, "omen apply --package", false},
 		{unlisted, nil, "omen runtime-policy add omen-local LIST", false},
 		{unlisted, func(r *keylimestate.Record, _ *report.Report) { r.Settings.Policy = "web" }, "omen runtime-policy add web LIST", false},
 		{unlisted, func(r *keylimestate.Record, _ *report.Report) { r.ListDigest = "newer" }, "is downloading", true},
