@@ -72,6 +72,8 @@ func (p *poll) canKeepPolicy(h *hostState) bool {
 	switch {
 	case h.binding == nil || !h.binding.Managed:
 		return false
+	case h.getsOwnPolicy():
+		return false
 	case h.status.Policy != "":
 		return p.checkRuntimePolicy(h.status.Policy) == nil
 	}
