@@ -37,11 +37,12 @@ func (s *searcher) attribute(issued openbao.IssuedCertificate, cert *x509.Certif
 	}
 	found.allNames = withoutExtraEmails(found.allNames)
 	issued.Names = withoutExtraEmails(issued.Names)
-	for _, c := range s.candidates(issued) {
-		if cert != nil && s.isRuledOutByKey(c.PKIRole.Host(), found, cert) {
+	for _, c := range s.possibleSigners(issued) {
+		host := c.PKIRole.Host()
+		if !s.couldHaveKey(host, found, cert) {
 			continue
 		}
-		found.Owners = lists.Union(found.Owners, c.PKIRole.Host())
+		found.Owners = lists.Union(found.Owners, host)
 		if c.explains(found) {
 			found.IsExplained = true
 		}
@@ -49,27 +50,42 @@ func (s *searcher) attribute(issued openbao.IssuedCertificate, cert *x509.Certif
 	return found
 }
 
-// isRuledOutByKey reports whether a selected host cannot have got a certificate, because it may only use
-// roles that sign another type of key.
-func (s *searcher) isRuledOutByKey(host string, found FoundCertificate, cert *x509.Certificate) bool {
+// couldHaveKey reports whether OpenBao could have signed the certificate's type of key for a host. It returns
+// true if that is unknown.
+func (s *searcher) couldHaveKey(host string, found FoundCertificate, cert *x509.Certificate) bool {
+	if cert == nil || cert.PublicKeyAlgorithm == x509.ECDSA {
+		return true
+	}
+	if slices.Contains(found.Reporters, host) {
+		return true
+	}
 	i := slices.IndexFunc(s.Hosts, func(h *Host) bool { return h.Name == host })
-	if i < 0 || cert.PublicKeyAlgorithm == x509.ECDSA || slices.Contains(found.Reporters, host) {
-		return false
+	if i < 0 {
+		return true // only the policies of the selected hosts are read
 	}
-	rules, isComplete := s.bao.HostRules(host)
-	if !isComplete || rules.AllowsWrite(found.Mount+"/sign-verbatim") {
-		return false
+	return s.maySignAnyKey(s.Hosts[i], found.Mount)
+}
+
+// maySignAnyKey reports whether a host's policy may let it get a certificate for a key other than an EC key.
+func (s *searcher) maySignAnyKey(h *Host, mount string) bool {
+	rules, isComplete := s.bao.HostRules(h.Name)
+	if !isComplete || rules.AllowsWrite(mount+"/sign-verbatim") {
+		return true
 	}
-	var ecRoutes []string
-	for _, c := range s.Hosts[i].Certificates {
+	var ecPaths []string
+	for _, c := range h.Certificates {
 		if c.PKIRole.KeyType != "ec" {
-			return false
+			return true
 		}
-		ecRoutes = append(ecRoutes, c.PKIRole.Mount+"/sign/"+c.PKIRole.Name)
+		ecPaths = append(ecPaths, c.PKIRole.Mount+"/sign/"+c.PKIRole.Name)
 	}
-	return !slices.ContainsFunc(rules, func(rule openbao.Rule) bool {
-		return grantedMount(rule, s.bao.PKIMounts) == found.Mount && !slices.Contains(ecRoutes, rule.Path)
-	})
+	for _, rule := range rules {
+		isInMount := grantedMount(rule, s.bao.PKIMounts) == mount
+		if isInMount && !slices.Contains(ecPaths, rule.Path) {
+			return true
+		}
+	}
+	return false
 }
 
 // withoutExtraEmails drops email addresses, unless there is no other name. OpenBao signs the DNS name
@@ -82,13 +98,16 @@ func withoutExtraEmails(names []string) []string {
 	return others
 }
 
-// candidates extends [roleIndex.candidates] to a mount that a selected host's policy grants, but in which
-// no role is named after that host, as after a rename. The roles in all mounts then decide.
-func (s *searcher) candidates(issued openbao.IssuedCertificate) []*Certificate {
+// possibleSigners returns the entries whose PKI role could have signed a certificate. Those are normally in the
+// certificate's mount. But a selected host's policy may grant a mount in which no role is named after that host,
+// as after a rename. The roles in all mounts then decide.
+func (s *searcher) possibleSigners(issued openbao.IssuedCertificate) []*Certificate {
 	inAnyMount := s.index.candidatesInAnyMount(issued)
-	matches := func(c *Certificate) bool { return slices.Contains(inAnyMount, c) && len(c.PKIRole.BroadGrants()) == 0 }
+	allowsByName := func(c *Certificate) bool {
+		return slices.Contains(inAnyMount, c) && len(c.PKIRole.BroadGrants()) == 0
+	}
 	for _, h := range s.granted[issued.Mount] {
-		if !h.hasRoleIn(issued.Mount) && slices.ContainsFunc(h.Certificates, matches) {
+		if !h.hasRoleIn(issued.Mount) && slices.ContainsFunc(h.Certificates, allowsByName) {
 			return inAnyMount
 		}
 	}
