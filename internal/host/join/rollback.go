@@ -7,12 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
-	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/agent"
 	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/lists"
@@ -124,78 +122,6 @@ func (d *configDir) writeChangedFiles(files map[string]string) error {
 		return err == nil && string(current) == content
 	})
 	return d.writeFiles(changed, 0)
-}
-
-// rollBackFirstJoin undoes a first join, and returns omen-agent.service to its initial state. If
-// the rollback fails, the markers and the backup of agent.toml remain, so that the next join can
-// try again.
-func (j *Join) rollBackFirstJoin(ctx context.Context, h *hostState) error {
-	ctx = context.WithoutCancel(ctx)
-	err := j.undoFirstJoin(ctx, h)
-	// Restore the service even if the rollback failed, because any installed certificates must
-	// still be renewed.
-	resumeErr := h.renewer.restore(ctx)
-	return errors.Join(err, resumeErr)
-}
-
-func (j *Join) undoFirstJoin(ctx context.Context, h *hostState) error {
-	stage, _, err := h.dir.readStage()
-	if err != nil {
-		return err
-	}
-	// Before stageJoining, neither omen-agent.service nor a renewal has used the new agent.toml.
-	if stage == stageJoining {
-		if err := h.renewer.stop(ctx); err != nil {
-			return err
-		}
-		if err := j.uninstall(ctx, h.dir); err != nil {
-			return err
-		}
-	}
-	return h.dir.rollBack()
-}
-
-// uninstall removes the certificates and state that a first join has created. It does nothing if
-// the host already had certificates before the join.
-func (j *Join) uninstall(ctx context.Context, dir *configDir) error {
-	markers, err := dir.listJoinDir()
-	if err != nil || !markers[markerNoCertificates] {
-		return err
-	}
-	a, loadErr := j.loadAgent()
-	if loadErr != nil {
-		// The invalid configuration was never used, so there is nothing to uninstall.
-		if neverRenewed(markers) {
-			return nil
-		}
-		return loadErr
-	}
-	if _, err := a.Uninstall(ctx); err != nil && !errors.Is(err, install.ErrNotInstalled) {
-		return err
-	}
-	if markers[markerNoState] {
-		if _, err := a.Forget(ctx); err != nil {
-			return err
-		}
-	}
-	if markers[markerNoStateDir] {
-		_ = os.Remove(install.DefaultStateDir) // succeeds only if the directory is empty
-	}
-	return nil
-}
-
-// neverRenewed reports whether a first join has definitely not installed certificates or created
-// agent state.
-func neverRenewed(markers map[string]bool) bool {
-	current, err := rollbackMarkers()
-	if err != nil {
-		return false
-	}
-	if _, noSets := current[markerNoCertificates]; !noSets {
-		return false
-	}
-	_, noState := current[markerNoState]
-	return noState || !markers[markerNoState]
 }
 
 // rollbackError adds the outcome of the rollback to the error that caused it. It says "undone" only if
