@@ -466,10 +466,10 @@ func TestSharedServiceIsNeverRestartedConcurrently(t *testing.T) {
 			f := newServiceFixture(t)
 			scheduler := newRestartScheduler(0)
 			scheduler.register(slices.Repeat(f.hs.services, sets))
-			scheduler.acquire()
+			scheduler.turn.take()
 			reclaim := scheduler.yieldIfSlow(f.svc)
 			synctest.Wait()
-			if yielded := len(scheduler.slot) == 0; yielded != wantYield {
+			if yielded := len(scheduler.turn.taken) == 0; yielded != wantYield {
 				t.Errorf("%d sets: yielded: %t", sets, yielded)
 			}
 			reclaim()
