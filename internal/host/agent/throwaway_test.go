@@ -116,6 +116,11 @@ func TestThrowawayIsOnlyForLostKeyOfUnreachableGateway(t *testing.T) {
 		}, unreachable(), true},
 		"restriction": {"nginx", func(g *gateway) { g.saveRestriction("violation") }, unreachable(), false},
 		"late TPM":    {"nginx", func(g *gateway) { g.tpm.Device = "unix:" + g.file("no-tpm") }, unreachable(), false},
+		"unreadable refusal": {"nginx", func(g *gateway) {
+			status := filepath.Join(g.root(), install.DefaultStateDir, "state/status.json")
+			must.OK(g.t, os.RemoveAll(status))
+			must.OK(g.t, os.MkdirAll(status+"/file", 0o700))
+		}, unreachable(), false},
 		"key that unseals": {"nginx", func(g *gateway) {
 			g.renew()
 			g.reboot()

@@ -159,6 +159,12 @@ func TestUnlistedServiceIsReloadedButNeverRestarted(t *testing.T) {
 			f.ignoreReloads(true)
 			f.systemd.Fail("ReloadUnit")
 		}, wantCalls: "ReloadUnit", wantLevel: alarm.Warning},
+		"key is still sealed": {edit: func(f *unlistedFixture) {
+			item, _ := f.issue(f.ca, "web.test", time.Time{})
+			item.Sealed = []byte("sealed")
+			must.OK(t, installtest.Install(t, f.sets()[0].installer, item))
+			must.OK(t, os.RemoveAll(filepath.Join(f.root(), install.DefaultRunDir)))
+		}, wantLevel: alarm.Warning},
 		"unit cannot reload": {edit: func(f *unlistedFixture) { f.setUnit(dovecot, "active", false) }, wantLevel: alarm.Warning},
 		"key is missing":     {edit: func(f *unlistedFixture) { must.OK(t, os.Remove(f.root()+"/etc/web/omen/web.key")) }, wantLevel: alarm.Warning},
 		"systemd fails":      {edit: func(f *unlistedFixture) { f.systemd.Fail("GetAll") }, wantLevel: alarm.Warning},

@@ -49,6 +49,17 @@ func TestEnsureKeepsKeyThatItCannotRead(t *testing.T) {
 	}
 }
 
+func TestUnreadableKeyIsNotReportedAsLost(t *testing.T) {
+	path := t.TempDir() + Path
+	if err := Check(path); err == nil || !strings.Contains(err.Error(), "missing or damaged") {
+		t.Errorf("a missing key: got %v", err)
+	}
+	must.OK(t, os.MkdirAll(path, 0o700))
+	if err := Check(path); err != nil && strings.Contains(err.Error(), "missing or damaged") {
+		t.Errorf("an unreadable key: got %v", err)
+	}
+}
+
 func TestConcurrentProcessesOfferOneKey(t *testing.T) {
 	root := t.TempDir()
 	offers := make([]Offer, 16)
