@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"funlab.casa/omen/install"
-	"funlab.casa/omen/internal/system/probe"
 )
 
 // Install delivers items, and returns the delivery's error.
@@ -35,7 +34,12 @@ func Interrupt(t *testing.T, installer *install.Installer, items ...install.Item
 func RollBack(t *testing.T, installer *install.Installer, beforeProbe func(), items ...install.Item) {
 	t.Helper()
 	failure := errors.New("simulated probe failure")
-	err := deliver(probe.WithFailure(t.Context(), failure), installer, items, install.Probing, beforeProbe)
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	err := deliver(ctx, installer, items, install.Probing, func() {
+		beforeProbe()
+		cancel(failure)
+	})
 	if err == nil || err.Error() != failure.Error() {
 		t.Fatalf("got %v, want only the %v", err, failure)
 	}
