@@ -60,7 +60,7 @@ func (*applyCommand) Examples() []clidoc.Example {
 	}
 }
 
-func (*joinLineCommand) Examples() []clidoc.Example {
+func (*joinCommandCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Print the join command for a web server", Command: "omen join-command nginx"},
 		{Purpose: "Also add the root CA to the host's system trust store", Command: "omen join-command nginx trust"},
@@ -131,7 +131,7 @@ func (*enableCommand) Examples() []clidoc.Example {
 	}
 }
 
-func (*replaceCommand) Examples() []clidoc.Example {
+func (*replaceTPMCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Assign the new TPM by the code that the machine shows", Command: "omen replace-tpm web3 1b1d-66dd-576f-b066-f05f"},
 	}
@@ -143,7 +143,7 @@ func (*removeCommand) Examples() []clidoc.Example {
 	}
 }
 
-func (*releaseCommand) Examples() []clidoc.Example {
+func (*unbanCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "List the banned TPMs", Command: "omen unban"},
 		{Purpose: "Let the TPM of a removed host enrol again", Command: "omen unban web3"},

@@ -10,12 +10,12 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-type joinLineCommand struct {
+type joinCommandCommand struct {
 	Word []string `arg:"" name:"profile" help:"Profiles of the services on the host, such as nginx. You can also pass trust, secret:NAME, quarantine, keylime-push-agent or keylime:KEY=VALUE. Prefix one of these with no- to turn it off."`
 }
 
 // Help returns the long description for "omen join-command --help".
-func (*joinLineCommand) Help() string {
+func (*joinCommandCommand) Help() string {
 	return `Run the printed command as root on the host, or put it into cloud-init or Ansible. It contains no secret,
 and is the same for all hosts with these profiles. The host then shows a code, which you enter in "omen
 approve HOST". To list the profiles, run "omen-agent profiles" on a host.
@@ -29,7 +29,7 @@ and agent_version in fleet.toml. For a host with those settings, "omen plan" pri
 }
 
 // Run prints the join command. It writes nothing else to standard output.
-func (c *joinLineCommand) Run(s *session, bao *openbao.Client) error {
+func (c *joinCommandCommand) Run(s *session, bao *openbao.Client) error {
 	command := termsafe.Command(admin.JoinCommand(bao, c.Word)...)
 	return showResultOrError(s, bao, map[string]string{"line": command}, func(w io.Writer, _ map[string]string) { termsafe.Fprintf(w, "%s\n", command) })
 }

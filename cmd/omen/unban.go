@@ -13,19 +13,19 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-type releaseCommand struct {
+type unbanCommand struct {
 	Who string `arg:"" optional:"" placeholder:"TPM" help:"TPM ID, or the name of the host that had the TPM. Without it, the banned TPMs are listed."`
 	Yes bool   `short:"y" help:"Do not ask for confirmation."`
 }
 
 // Help returns the long description for "omen unban --help".
-func (*releaseCommand) Help() string {
+func (*unbanCommand) Help() string {
 	return `A TPM is banned when you remove its host, replace it with another TPM, or deny the machine. Lifting the ban
 lets you enrol the TPM again. It does not grant any access by itself.`
 }
 
 // Run lifts the ban on a TPM. Without an argument, it lists the banned TPMs.
-func (c *releaseCommand) Run(s *session, bao *openbao.Client) error {
+func (c *unbanCommand) Run(s *session, bao *openbao.Client) error {
 	if c.Who == "" {
 		return showResultOrError(s, bao, bao.Bans(), printBans)
 	}
