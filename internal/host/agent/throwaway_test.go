@@ -116,11 +116,6 @@ func TestThrowawayIsOnlyForLostKeyOfUnreachableGateway(t *testing.T) {
 		}, unreachable(), true},
 		"restriction": {"nginx", func(g *gateway) { g.saveRestriction("violation") }, unreachable(), false},
 		"late TPM":    {"nginx", func(g *gateway) { g.tpm.Device = "unix:" + g.file("no-tpm") }, unreachable(), false},
-		"unreadable refusal": {"nginx", func(g *gateway) {
-			status := filepath.Join(g.root(), install.DefaultStateDir, "state/status.json")
-			must.OK(g.t, os.RemoveAll(status))
-			must.OK(g.t, os.MkdirAll(status+"/file", 0o700))
-		}, unreachable(), false},
 		"key that unseals": {"nginx", func(g *gateway) {
 			g.renew()
 			g.reboot()
@@ -236,5 +231,20 @@ func TestThrowawayIgnoresSecretThatHasItsFiles(t *testing.T) {
 	s := &State{Status: &Status{Secrets: []secrets.Status{{Name: "passwords", Keys: []string{"htpasswd"}}}}}
 	if !s.mayUseThrowaway(Certificate{Profile: "nginx", Key: KeyStatus{NotUnsealed: true}, Config: new(config.Certificate)}) {
 		t.Error("a secret that is not lost prevents the throwaway")
+	}
+}
+
+// The file that cannot be read may record that OpenBao has refused the host.
+func TestThrowawayNeedsReadableStatus(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	g := newGateway(t, "nginx")
+	g.recordCheckIn(t.Context(), newLoginRejection("login", attest.RuleBootPolicy))
+	restore := nstest.FailReads(t, filepath.Join(g.tpm.StateDir, stateFileName))
+	g.failRenewal(unreachable())
+	restore()
+	if g.State().HasThrowaway() {
+		t.Error("has a throwaway")
 	}
 }

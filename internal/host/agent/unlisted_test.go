@@ -162,6 +162,7 @@ func TestUnlistedServiceIsReloadedButNeverRestarted(t *testing.T) {
 		"key is still sealed": {edit: func(f *unlistedFixture) {
 			item, _ := f.issue(f.ca, "web.test", time.Time{})
 			item.Sealed = []byte("sealed")
+			must.OK(t, os.Mkdir(filepath.Join(f.root(), "run"), 0o755))
 			must.OK(t, installtest.Install(t, f.sets()[0].installer, item))
 			must.OK(t, os.RemoveAll(filepath.Join(f.root(), install.DefaultRunDir)))
 		}, wantLevel: alarm.Warning},
