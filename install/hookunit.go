@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/system/hookunit"
 	"funlab.casa/omen/internal/system/service"
 )
@@ -30,7 +31,7 @@ func findHookUnit(ctx context.Context, cfg installerConfig, item Item, controlle
 
 // findProfileUnit returns nil if the service runs in another way, and an error if systemd cannot tell.
 func findProfileUnit(ctx context.Context, spec service.Spec) (service.Controller, error) {
-	unit, err := service.Find(ctx, spec)
+	unit, err := keylimeguard.FindService(ctx, spec)
 	switch {
 	case err == nil:
 		return unit, nil
@@ -40,7 +41,7 @@ func findProfileUnit(ctx context.Context, spec service.Spec) (service.Controller
 	if _, err := service.States(ctx, []string{spec.Unit}); err != nil {
 		return nil, err
 	}
-	if unit, err = service.Find(ctx, spec); err != nil { // systemd responds, so the unit itself is unusable
+	if unit, err = keylimeguard.FindService(ctx, spec); err != nil { // systemd responds, so the unit itself is unusable
 		return nil, nil //nolint:nilerr // the reload command needs no unit
 	}
 	return unit, nil

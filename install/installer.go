@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/install/generation"
 	"funlab.casa/omen/internal/install/livedir"
 	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -60,7 +61,7 @@ type Installer struct {
 }
 
 // DefaultStateDir is the directory in which omen-agent stores its state.
-const DefaultStateDir = "/var/lib/omen-agent"
+const DefaultStateDir = unitfile.StateDir
 
 // installerConfig is a copy of an Installer with the defaults filled in.
 type installerConfig Installer

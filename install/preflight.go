@@ -15,6 +15,7 @@ import (
 	"funlab.casa/omen/internal/install/fileset"
 	"funlab.casa/omen/internal/install/generation"
 	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/keypair"
 	"funlab.casa/omen/internal/system/account"
 	"funlab.casa/omen/internal/system/service"
@@ -92,7 +93,7 @@ func checkNewGeneration(ctx context.Context, hs *hostState) error {
 func checkRestarts(ctx context.Context, hs *hostState, c *change) (map[*managedService]error, error) {
 	blocked := map[*managedService]error{}
 	for _, svc := range c.activeServices(hs) {
-		if err := service.PrepareStart(ctx, svc.controller); errors.Is(err, service.ErrUnsafeStart) {
+		if err := keylimeguard.PrepareStart(ctx, svc.controller); errors.Is(err, keylimeguard.ErrUnsafeStart) {
 			blocked[svc] = err
 		} else if err != nil {
 			return nil, notRestartedError(svc, err)

@@ -172,7 +172,7 @@ func (u *Uninstalled) restoreService(ctx context.Context, hs *hostState, m *memb
 		u.Stopped = append(u.Stopped, svc.controller.Name())
 		return runServiceAction(ctx, hs.config, svc, svc.controller.Stop, false)
 	}
-	if err := service.PrepareStart(ctx, svc.controller); errors.Is(err, service.ErrUnsafeStart) {
+	if err := keylimeguard.PrepareStart(ctx, svc.controller); errors.Is(err, keylimeguard.ErrUnsafeStart) {
 		u.warn("%v", err)
 		return nil
 	}

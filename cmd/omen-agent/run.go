@@ -19,6 +19,7 @@ import (
 	"funlab.casa/omen/internal/host/metrics"
 	"funlab.casa/omen/internal/host/unitgen"
 	"funlab.casa/omen/internal/host/workload"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/system/service"
 )
@@ -52,7 +53,7 @@ func (*runCommand) Run(inv *invocation) error {
 		alarms:      daemon.NewAlarmLoop(clock, inv.log, hintFor),
 		packages:    aptgate.NewLoop(),
 		keylime:     keylimecontroller.New(inv.log, hintFor),
-		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: service.BeginRestart, Log: inv.log},
+		unit:        &daemon.UnitSyncer{UnitStates: service.States, DaemonReload: service.DaemonReload, Restart: keylimeguard.BeginRestart, Log: inv.log},
 	}
 	publisher := metrics.NewPublisher(inv.ctx, version, c.Metrics, inv.log, p.recordMetrics)
 	publisher.AddKeylimeStates(p.keylime.States)

@@ -74,7 +74,7 @@ func (a *Agent) Confinement(ctx context.Context, s *State) *Confinement {
 		if profile, _ := keylime.Find(c.Profile); profile.Program == "" {
 			continue
 		}
-		if err := checkSafeStart(ctx, a.keylimeService(&c)); errors.Is(err, service.ErrUnsafeStart) {
+		if err := checkSafeStart(ctx, a.keylimeService(&c)); errors.Is(err, keylimeguard.ErrUnsafeStart) {
 			result.refusals = append(result.refusals, Alarm{AlarmSetup, alarm.Critical, c.Name, joinHints(err.Error(), errhint.Of(err))})
 		}
 	}
@@ -82,12 +82,12 @@ func (a *Agent) Confinement(ctx context.Context, s *State) *Confinement {
 }
 
 func checkSafeStart(ctx context.Context, spec service.Spec) error {
-	controller, err := service.Find(ctx, spec)
+	controller, err := keylimeguard.FindService(ctx, spec)
 	if err != nil {
 		return err
 	}
 	defer controller.Close()
-	return service.CheckSafeStart(ctx, controller)
+	return keylimeguard.CheckSafeStart(ctx, controller)
 }
 
 func (a *Agent) checkPins(ctx context.Context, s *State) Confinement {

@@ -86,7 +86,7 @@ func TestRestartPinsAgentDespiteReadOnlyEtc(t *testing.T) {
 	systemd := startWithEmptyEtc(t)
 	must.OK(t, syscall.Mount("", "/etc", "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
 	systemd.SetUnit("keylime_agent.service", nil)
-	must.OK(t, service.BeginRestart(t.Context(), "keylime_agent.service"))
+	must.OK(t, keylimeguard.BeginRestart(t.Context(), "keylime_agent.service"))
 	if pins := must.Get(keylimeguard.ReadPins("/run/systemd/system/keylime_agent.service.d/" + keylimeguard.DropInName))(t); len(pins) != 5 {
 		t.Errorf("got the pins %v", pins)
 	}
@@ -123,9 +123,9 @@ func TestAnotherUsersFilePreventsRestartAndRaisesAlarm(t *testing.T) {
 		must.OK(t, os.Chown(tc.file, 4711, 4711))
 		systemd.SetUnit(unit, tc.unit)
 
-		controller := must.Get(service.Find(t.Context(), service.Spec{Root: "/", Unit: unit}))(t)
-		for _, err := range []error{controller.Restart(t.Context()), service.BeginRestart(t.Context(), unit)} {
-			if errors.Is(err, service.ErrUnsafeStart) != tc.isRefused {
+		controller := must.Get(keylimeguard.FindService(t.Context(), service.Spec{Root: "/", Unit: unit}))(t)
+		for _, err := range []error{controller.Restart(t.Context()), keylimeguard.BeginRestart(t.Context(), unit)} {
+			if errors.Is(err, keylimeguard.ErrUnsafeStart) != tc.isRefused {
 				t.Errorf("%s: got %v", name, err)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"funlab.casa/omen/attest/host"
 	"funlab.casa/omen/install"
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/issuer"
 )
@@ -60,7 +61,7 @@ func (a *Agent) startFailedServices(ctx context.Context, certificates []string) 
 			continue
 		}
 		a.log.Info("starting a service that has failed without its key", "service", unit.Name)
-		if err := service.BeginRestart(ctx, unit.Name); err != nil {
+		if err := keylimeguard.BeginRestart(ctx, unit.Name); err != nil {
 			a.log.Warn("cannot start a service", "service", unit.Name, "error", err)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/errhint"
@@ -43,7 +44,7 @@ func findRenewer(ctx context.Context) (*renewer, error) {
 			r.disabledUnits = append(r.disabledUnits, s.Name)
 		}
 	}
-	r.unit, err = service.Find(ctx, service.Spec{Root: "/", Unit: unitfile.Agent})
+	r.unit, err = keylimeguard.FindService(ctx, service.Spec{Root: "/", Unit: unitfile.Agent})
 	return r, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/agent"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
@@ -83,7 +84,7 @@ func (j *Join) restartStoppedUnits(ctx context.Context, s *snapshot) {
 }
 
 func controlUnit(ctx context.Context, name string, action func(service.Controller, context.Context) error) error {
-	unit, err := service.Find(ctx, service.Spec{Root: "/", Unit: name})
+	unit, err := keylimeguard.FindService(ctx, service.Spec{Root: "/", Unit: name})
 	if err != nil {
 		return err
 	}

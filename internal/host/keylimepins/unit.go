@@ -30,7 +30,7 @@ func Ensure(ctx context.Context, configured service.Spec) error {
 }
 
 func pin(ctx context.Context, spec service.Spec) error {
-	controller, err := service.Find(ctx, spec)
+	controller, err := keylimeguard.FindService(ctx, spec)
 	if errors.Is(err, service.ErrNotFound) {
 		return nil
 	}
@@ -38,7 +38,7 @@ func pin(ctx context.Context, spec service.Spec) error {
 		return err
 	}
 	defer controller.Close()
-	return service.PinKeylimeAgent(ctx, controller)
+	return keylimeguard.PinService(ctx, controller)
 }
 
 // Remove deletes the pins of all units. The pins of a start command go with Keylime's certificates.
@@ -65,7 +65,7 @@ func UnitsInUse(ctx context.Context) (names []string, err error) {
 // Check returns an error unless the next start of a Keylime agent is known to be confined. It also describes
 // the settings that a pin overrides.
 func Check(ctx context.Context, spec service.Spec, attestation keylime.Attestation) (overridden []string, err error) {
-	controller, err := service.Find(ctx, spec)
+	controller, err := keylimeguard.FindService(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func Check(ctx context.Context, spec service.Spec, attestation keylime.Attestati
 	if _, err := attestation.PayloadSettings(spec.Root, pullAgent, controller.Environment()); errors.Is(err, keylime.ErrPayloadsStayOn) {
 		return nil, err
 	}
-	start, err := service.DescribeKeylime(ctx, controller)
+	start, err := keylimeguard.DescribeStart(ctx, controller)
 	if err != nil || start.Agent == nil {
 		return nil, err
 	}

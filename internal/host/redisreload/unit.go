@@ -8,6 +8,7 @@ import (
 	"os"
 	"syscall"
 
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/system/account"
 	"funlab.casa/omen/internal/system/service"
 )
@@ -34,7 +35,7 @@ func ReloadUnit(ctx context.Context, name, dir string) error {
 // describeUnit returns the command-line arguments of a unit's program, and the user that it runs
 // as.
 func describeUnit(ctx context.Context, name string) ([]string, account.Account, error) {
-	controller, err := service.Find(ctx, service.Spec{Root: "/", Unit: name})
+	controller, err := keylimeguard.FindService(ctx, service.Spec{Root: "/", Unit: name})
 	if err != nil {
 		return nil, account.Account{}, err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/step"
+	"funlab.casa/omen/internal/keylime/keylimeguard"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/system/hookunit"
 	"funlab.casa/omen/internal/system/service"
@@ -67,7 +68,7 @@ func (m *Manager) reloadService(ctx context.Context, secret *config.Secret, relo
 	if err != nil || p.PendingSince == 0 {
 		return err
 	}
-	svc, err := service.Find(ctx, service.Spec{Root: m.Root, Unit: secret.Service.Unit, Reload: service.Reload{Command: secret.Service.Reload}, Masked: true})
+	svc, err := keylimeguard.FindService(ctx, service.Spec{Root: m.Root, Unit: secret.Service.Unit, Reload: service.Reload{Command: secret.Service.Reload}, Masked: true})
 	if errors.Is(err, service.ErrNotFound) {
 		return errhint.Errorf("correct unit in [secret.service]. Without systemd, set only reload there", "unit %s: %w", secret.Service.Unit, service.ErrNotFound)
 	}

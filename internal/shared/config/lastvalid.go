@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/system/unitfile"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -18,7 +18,7 @@ import (
 const LastValidPath = LastValidDir + "/agent.toml"
 
 // LastValidDir holds [LastValidPath] and the profiles.
-const LastValidDir = install.DefaultStateDir + "/state/last-config"
+const LastValidDir = unitfile.StateDir + "/state/last-config"
 
 // SaveCopy writes the configuration and its custom profiles so that [Load] can read them from path.
 func (c *Config) SaveCopy(path string) error {

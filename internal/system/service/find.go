@@ -61,7 +61,7 @@ func chooseUnit(ctx context.Context, bus *dbus.Conn, spec Spec) (chosen *Unit, e
 	var chosenProperties map[string]any
 	var unusableErr error
 	for _, name := range candidates {
-		unit := &Unit{name: name, bus: bus, isKeylimeAgent: spec.PinFile != ""}
+		unit := &Unit{name: name, bus: bus, spec: spec}
 		properties, err := unit.properties(ctx)
 		if err != nil {
 			return nil, err

@@ -193,7 +193,7 @@ func (s *Process) Environment() []string {
 			}
 		}
 	}
-	pins, _ := s.pins() //nolint:errcheck // Restart reports the error
+	pins, _ := s.guardEnvironment() //nolint:errcheck // Restart reports the error
 	return append(env, pins...)
 }
 
@@ -279,7 +279,7 @@ func (s *Process) Restart(ctx context.Context) error {
 	if err := s.finishStop(ctx); err != nil {
 		return err
 	}
-	if err := PrepareStart(ctx, s); err != nil {
+	if err := prepareStart(ctx, s.spec.Guard, s); err != nil {
 		return err
 	}
 	running, err := s.findRunning()
@@ -370,7 +370,7 @@ func (s *Process) checkStopped() error {
 
 // start starts the command and writes the PID file.
 func (s *Process) start(ctx context.Context, l securityLabel) error {
-	pins, err := s.pins()
+	pins, err := s.guardEnvironment()
 	if err != nil {
 		return err
 	}

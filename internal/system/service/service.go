@@ -15,7 +15,7 @@
 // so they are always restarted completely. A reload command is never killed and may outlive
 // omen-agent. With systemd, it runs as a transient unit outside of omen-agent's sandbox.
 //
-// Before each restart, [PrepareStart] makes sure that no other user can make Keylime act as root.
+// Before each restart, a controller asks the [Guard] of its [Spec].
 //
 // The package never sends SIGHUP to Keylime, never signals a process by name or by a PID that it
 // has not just verified, never uses a shell, and never replaces a service's log.
@@ -56,6 +56,7 @@ type Spec struct {
 	Masked  bool     // whether to accept a masked unit if there is no other unit
 	// PinFile is set only for a Keylime agent. It is the file for the pinned settings of Start.
 	PinFile string
+	Guard   Guard // may be nil
 }
 
 // Controller controls one service. Restart, Reload, Restore and Stop are not safe for concurrent

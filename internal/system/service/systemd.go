@@ -177,9 +177,9 @@ func Enable(ctx context.Context, names []string) error {
 
 // BeginRestart queues a restart job and returns without waiting, like systemctl restart --no-block.
 // A process that restarts its own unit is terminated by that job.
-func BeginRestart(ctx context.Context, name string) error {
+func BeginRestart(ctx context.Context, name string, guard Guard) error {
 	return withBus(ctx, func(bus *dbus.Conn) error {
-		if err := PrepareStart(ctx, &Unit{name: name, bus: bus}); err != nil {
+		if err := prepareStart(ctx, guard, &Unit{name: name, bus: bus}); err != nil {
 			return err
 		}
 		_, err := bus.RestartUnitContext(ctx, name, "replace", nil)

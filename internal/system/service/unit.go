@@ -25,7 +25,7 @@ type Unit struct {
 	dynamic           bool // whether the unit sets DynamicUser=
 	env               []string
 	programs          []string
-	isKeylimeAgent    bool // whether the caller says so; other signs count too
+	spec              Spec // from which Find chose the unit, or zero
 	stateSaved        bool
 	shouldRun         bool    // whether the unit was running or activating before the first restart
 	wasActivating     bool    // whether the unit was activating before the first restart
@@ -119,7 +119,7 @@ func (u *Unit) findDependents(ctx context.Context) ([]*Unit, error) {
 			return nil, err
 		}
 		for _, name := range slices.Concat(propertyValue[[]string](properties, "RequiredBy"), propertyValue[[]string](properties, "BoundBy")) {
-			dependent := &Unit{name: name, bus: u.bus}
+			dependent := &Unit{name: name, bus: u.bus, spec: Spec{Guard: u.spec.Guard}}
 			if slices.ContainsFunc(units, func(seen *Unit) bool { return seen.name == name }) || dependent.Alive(ctx) != nil {
 				continue
 			}
@@ -144,7 +144,7 @@ func (u *Unit) startDependents(ctx context.Context) error {
 // start limit would stop but not start again.
 func (u *Unit) restart(ctx context.Context) error {
 	u.awaitDelay(ctx)
-	if err := PrepareStart(ctx, u); err != nil {
+	if err := prepareStart(ctx, u.spec.Guard, u); err != nil {
 		return err
 	}
 	u.resetFailed(ctx)

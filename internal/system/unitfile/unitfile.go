@@ -15,6 +15,9 @@ const (
 	Unseal = "omen-agent-unseal.service"
 )
 
+// StateDir is the directory in which omen-agent's units keep their state.
+const StateDir = "/var/lib/omen-agent"
+
 // TransientFolder holds transient units, which disappear at reboot and cannot be disabled.
 const TransientFolder = "/run/systemd/transient"
 
