@@ -71,7 +71,7 @@ func (*identityCommand) Examples() []clidoc.Example {
 	}
 }
 
-func (*programsCommand) Examples() []clidoc.Example {
+func (*profilesCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "List the profiles", Command: "omen-agent profiles"},
 		{Purpose: "Show the profile for nginx", Command: "omen-agent profiles nginx"},
@@ -84,7 +84,7 @@ func (*unsealCommand) Examples() []clidoc.Example {
 	}
 }
 
-func (*announceCommand) Examples() []clidoc.Example {
+func (*prepareUpdateCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
 		{Purpose: "Prepare for the VALUE that PCR 7 will have after an update", Command: "omen-agent prepare-update 7=VALUE"},
 		{Purpose: "Remove the prepared values after the update", Command: "omen-agent prepare-update --clear"},

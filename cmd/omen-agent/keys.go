@@ -39,7 +39,7 @@ func (*unsealCommand) Run(inv *invocation) error {
 	return err
 }
 
-type announceCommand struct {
+type prepareUpdateCommand struct {
 	Values []string `arg:"" optional:"" help:"PCR number and its expected value in hexadecimal." placeholder:"PCR=VALUE"`
 	Clear  bool     `help:"Remove all prepared states."`
 	List   bool     `help:"List the prepared states."`
@@ -47,7 +47,7 @@ type announceCommand struct {
 
 // Run records the PCR values that are expected after a planned boot change. It then runs a renewal,
 // which reseals the current keys so that they can also be unsealed after that change.
-func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
+func (c *prepareUpdateCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 	switch {
 	case c.List:
 		return printResult(inv, append([]agent.Announcement{}, a.Announcements()...), printAnnouncements)
@@ -74,7 +74,7 @@ func (c *announceCommand) Run(inv *invocation, a *agent.Agent) (err error) {
 
 // wrapResealError wraps an error from resealing the keys. The message states that the announcement
 // was nevertheless stored or removed.
-func (c *announceCommand) wrapResealError(err error) error {
+func (c *prepareUpdateCommand) wrapResealError(err error) error {
 	if c.Clear {
 		return fmt.Errorf("removed the prepared states, but could not seal the current keys again: %w", err)
 	}

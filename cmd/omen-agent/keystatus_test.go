@@ -48,11 +48,11 @@ func TestPrintKeyStatus(t *testing.T) {
 func TestResealErrorMentionsAnnouncement(t *testing.T) {
 	renewErr := errors.New("no server")
 	for _, tc := range []struct {
-		command    announceCommand
+		command    prepareUpdateCommand
 		wantPrefix string
 	}{
-		{announceCommand{Values: []string{"7=00"}}, "stored the prepared state"},
-		{announceCommand{Clear: true}, "removed the prepared states"},
+		{prepareUpdateCommand{Values: []string{"7=00"}}, "stored the prepared state"},
+		{prepareUpdateCommand{Clear: true}, "removed the prepared states"},
 	} {
 		if err := tc.command.wrapResealError(renewErr); !errors.Is(err, renewErr) || !strings.HasPrefix(err.Error(), tc.wantPrefix) {
 			t.Errorf("%+v: %v", tc.command, err)

@@ -144,7 +144,7 @@ file could get certificates in this host's name.
 token's lifetime.`
 }
 
-func (*programsCommand) Help() string {
+func (*profilesCommand) Help() string {
 	return `A profile tells omen-agent where a service reads its certificate and how to reload it. Without arguments,
 this command lists the profiles with their systemd unit and certificate directory.
 
@@ -182,7 +182,7 @@ func (*unsealCommand) Help() string {
 omen-agent-unseal.service runs it at boot, so you need it only on a host without systemd.`
 }
 
-func (*announceCommand) Help() string {
+func (*prepareUpdateCommand) Help() string {
 	return `A TPM-sealed key can be unsealed only while certain platform configuration registers (PCRs) keep their
 values. Before an update that changes them, pass the new values. omen-agent then renews the
 certificates, with keys that can be unsealed both before and after the update.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package errhint
+package keylime
 
 // AsKeylimeUser ends a sentence that introduces a keylime_tenant command. It returns a parenthesis, a colon,
 // and the command in a form that is safe for root to run.

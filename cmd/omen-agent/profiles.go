@@ -20,7 +20,7 @@ import (
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-type programsCommand struct {
+type profilesCommand struct {
 	Word []string `arg:"" optional:"" name:"profile" help:"Profiles to print. Default: list all profiles."`
 }
 
@@ -39,7 +39,7 @@ type programInfo struct {
 //
 // If profiles are named and the output is JSON, Run also fails unless their systemd units exist.
 // The "omen" command uses this to check whether the host can join with those profiles.
-func (c *programsCommand) Run(inv *invocation) error {
+func (c *profilesCommand) Run(inv *invocation) error {
 	if len(c.Word) > 0 && inv.cli.Output == "text" {
 		return printProfileFiles(inv, c.Word)
 	}
