@@ -1,7 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# A purge removes the symlinks that enable the units, and the package's directories if they are
-# empty. It keeps agent.toml and the certificates that services read.
+# A purge removes the symlinks that enable the units, the cache of omen-agent-packages.service, and the
+# package's directories if they are empty. It keeps agent.toml and the certificates that services read.
 set -e
 
 if [ "$1" = remove ] && [ ! -L /lib ]; then
@@ -15,7 +15,8 @@ if [ "$1" = purge ]; then
 		deb-systemd-helper purge omen-agent.service omen-agent-unseal.service >/dev/null || true
 		deb-systemd-helper unmask omen-agent.service omen-agent-unseal.service >/dev/null || true
 	fi
-	for dir in /run/omen-agent /var/lib/omen-agent /etc/omen-agent/profiles /etc/omen-agent/programs /etc/omen-agent; do
+	rm -rf /run/omen-agent-packages /var/lib/omen-agent-packages /var/lib/private/omen-agent-packages
+	for dir in /run/omen-agent /var/lib/omen-agent /etc/omen-agent/package-sources.d /etc/omen-agent/profiles /etc/omen-agent/programs /etc/omen-agent; do
 		[ ! -d "$dir" ] || rmdir --ignore-fail-on-non-empty "$dir"
 	done
 	if [ -d /var/lib/omen-agent ]; then
