@@ -165,7 +165,8 @@ func TestUnlistedServiceIsReloadedButNeverRestarted(t *testing.T) {
 			must.OK(t, os.Mkdir(filepath.Join(f.root(), "run"), 0o755))
 			must.OK(t, installtest.Install(t, f.sets()[0].installer, item))
 			must.OK(t, os.RemoveAll(filepath.Join(f.root(), install.DefaultRunDir)))
-		}},
+			presentsOwn(true, "web.test", -time.Second)(f)
+		}, wantLevel: alarm.Critical},
 		"unit cannot reload": {edit: func(f *unlistedFixture) { f.setUnit(dovecot, "active", false) }, wantLevel: alarm.Warning},
 		"key is missing":     {edit: func(f *unlistedFixture) { must.OK(t, os.Remove(f.root()+"/etc/web/omen/web.key")) }, wantLevel: alarm.Warning},
 		"systemd fails":      {edit: func(f *unlistedFixture) { f.systemd.Fail("GetAll") }, wantLevel: alarm.Warning},
