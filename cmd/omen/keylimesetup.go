@@ -14,6 +14,7 @@ import (
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/remote"
+	"funlab.casa/omen/internal/operator/tenanthost"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -58,6 +59,7 @@ func (f keylimeAgentFlags) run(s *session, act func(installer *keylimeimage.Inst
 	installer := &keylimeimage.Installer{
 		Hosts: client, Output: s.stdout, Verifier: keylimeimage.NewSite(file, client, func() *openbao.Client { return s.open(f.File) }),
 		Script: "/usr/share/omen/keylime/agent/install.sh", Tag: f.Tag, MayUpdate: f.Update, SkipPolicy: f.SkipPolicy,
+		Checksums: tenanthost.DefaultChecksumStore(),
 	}
 	changes, unchanged, err := installer.Plan(s.ctx, hosts)
 	if err != nil {

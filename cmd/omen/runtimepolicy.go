@@ -126,7 +126,17 @@ tenant's host, before you assign a policy or after a host has failed attestation
 attest_programs and the policy with its additions, the command checks the host's own policy instead.
 
 The log is unverified, so a compromised host can hide or invent entries. The command therefore prints no
-digests. It exits with 10 if the policy lacks an entry, or if only part of the log is available.`
+digests. It exits with 10 if the policy lacks an entry, or if only part of the log is available.
+
+Each line has a reason and a quoted name. With unlisted, the policy lacks the path, and with changed, it has
+only other versions of the file. With not-sha256, the kernel uses another hash algorithm, so boot it with
+ima_hash=sha256. With open-for-writing, the kernel could not measure a file that a process had open for
+writing. With malformed, the line is not an IMA entry, as after a line break in a file name.
+
+Never allow a file only because it is listed. Get each file from its package or your own repository.
+
+A pull agent sends its whole log. For a push agent, omen reads the latest attestations from the verifier. The
+log is partial if they do not reach back to the boot, or if the host is not attested.`
 }
 
 // Run compares the host's log with the policy.

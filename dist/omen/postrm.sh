@@ -19,9 +19,9 @@ if [ "$1" = purge ]; then
 	rm -f "$shares_file" "$units"/*.service.wants/omen-auto-unseal.service "$units/omen-auto-unseal.service.d/openbao.conf"
 	rm -f "$units/timers.target.wants/omen-status.timer" "$units/timers.target.wants/omen-backup.timer" # the snapshots stay
 	rm -f "$units/timers.target.wants/omen-audit-log.timer" /var/lib/omen-status/alert-failed /var/lib/omen-status/had-hosts
-	rm -f /var/lib/omen/applied-fleets.json
+	rm -f /var/lib/omen/applied-fleets.json /var/lib/omen-checksums/*.sha256
 	rm -f "$units/omen-audit-log.service.d/openbao-user.conf"
-	for dir in /var/lib/omen /var/lib/omen-status "$units/omen-auto-unseal.service.d" "$units/omen-audit-log.service.d"; do
+	for dir in /var/lib/omen /var/lib/omen-status /var/lib/omen-checksums "$units/omen-auto-unseal.service.d" "$units/omen-audit-log.service.d"; do
 		[ ! -d "$dir" ] || rmdir --ignore-fail-on-non-empty "$dir"
 	done
 fi

@@ -22,6 +22,9 @@ With --tag, the command updates hosts that have another image, one at a time.
 It adds the image to the host's runtime policy, restarts the Keylime agent, and
 waits for new attestations. That needs the fleet file and a login to OpenBao.
 
+The command saves the image's checksums in /var/lib/omen-checksums. When a host
+gets attest_programs, "omen apply" on this machine allows those programs.
+
 Options:
   --tag TAG       The tag of $images/keylime_agent (default $agent_tag)
   --file FILE     The fleet file (default fleet.toml, if it exists)

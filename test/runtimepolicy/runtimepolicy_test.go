@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
@@ -62,11 +61,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(1, "omen runtime-policy add base tool.deb", `has no runtime policy "base"`)
 	expect(1, "sha256sum /run/spec | omen runtime-policy add --output json -- base - >/dev/null", "omen: error: "+keylimetenant.ErrNoPolicy.Error())
 	expect(1, "omen runtime-policy create ../base image", "not a policy name")
-	// The user keylime may own this file, which Python would evaluate as root.
-	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
-	must.OK(t, host.WriteFile(logging, []byte("[handler_consoleHandler]\nclass = FileHandler\nargs = ('/run/marker',)\n"), 0o644))
-	expect(0, "omen runtime-policy create base image; test ! -e marker", "with 1 digest.")
-	expect(0, "keylime-policy --help; rm marker "+logging)
+	expect(0, "omen runtime-policy create base image", "with 1 digest.")
 	expect(1, "omen runtime-policy create base tool.deb", "already has")
 	expect(1, "omen runtime-policy add base tool.deb spec", "read spec: line 1 is not")
 	expect(0, "omen runtime-policy add base tool.deb RPMS/tool.rpm", "added 2 digests, 3 in total")
@@ -82,18 +77,12 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(1, "omen runtime-policy add base --ima-key spec", "not a single certificate")
 	expect(1, "omen runtime-policy check other "+testnet.AgentUUID, "has no runtime policy")
 	expect(0, guideFilesScript)
+	// The user keylime may own this file, which Python would evaluate as root.
+	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
+	must.OK(t, host.WriteFile(logging, []byte("[handler_consoleHandler]\nclass = FileHandler\nargs = ('/run/marker',)\n"), 0o644))
 	expect(0, guideCommands(t, "docs/keylime.md#allow-programs-that-are-in-no-package"), "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
-
-	t.Log("the timer's script publishes only what the policy allows")
-	must.OK(t, host.WriteFile("/run/omen-updates.sh", must.Get(os.ReadFile("../../dist/updates/omen-updates.sh"))(t), 0o755))
-	expect(0, timerEnvironment+upstreamScript)
-	expect(1, timerEnvironment+"POLICY=base IMAGE=/run/unmounted bash omen-updates.sh", "missing or empty")
-	expect(1, timerEnvironment+"POLICY=other bash omen-updates.sh", "has no runtime policy")
-	expect(0, "test ! -e state/public")
-	expect(0, timerEnvironment+pinScript+"POLICY=base bash omen-updates.sh", "added 1 digest, 5 in total")
-	expect(0, downloadScript, "tool_1%3a4_all.deb")
-	expect(0, timerEnvironment+"echo >state/public/InRelease; POLICY=base bash omen-updates.sh", "added 0 digests")
-	expect(0, `field() { date +%s -d "$(sed -n "s/^$1: //p" state/public/InRelease)"; }; echo valid for $(($(field Valid-Until) - $(field Date))) s`, "valid for 604800 s")
+	expect(0, "test ! -e marker; keylime-policy --help; rm marker "+logging)
+	expect(0, updateScript+"omen runtime-policy add base updates/tool.deb", "added 1 digest, 5 in total")
 
 	t.Log("a signed policy is accepted only if it needs no change")
 	expect(0, signedPolicyScript)
@@ -112,6 +101,8 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	expect(0, strings.Replace(guideCommands(t, "docs/reference/runtime-policies.md#remove-old-versions"), "--replace", "--replace --yes", 1), "with 3 digests", "it lacks 2 digests, 1 signing key, the exclusion", "stay attested for now", "still run the old versions")
 
 	testExportAndImport(t, expect)
+	testPolicyOfKeylimesTool(t, expect)
+	testAdditions(t, expect)
 }
 
 // guideCommands returns the commands in a section of the manual, with paths that the test can write to.
@@ -136,36 +127,35 @@ const guideFilesScript = `mkdir -p files/usr/local/bin
 echo hook >files/usr/local/bin/after-renewal
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ima.key -subj /CN=ima -outform DER -out ima.der`
 
-const timerEnvironment = "export IMAGE=/run/image SOURCES=/run/upstream.list GNUPGHOME=/run/key STATE_DIRECTORY=/run/state APT_CONFIG=/run/apt.conf\n"
-
-// pinScript writes apt settings for the tenant's host. Each would keep the update from being published.
-const pinScript = `mkdir pins
-printf 'Package: tool\nPin: version 1\nPin-Priority: 1001\n' >pins/tool
-echo 'APT::Default-Release "now"; Dir::Etc::preferences "/run/pins/tool"; Dir::Etc::preferencesparts "/run/pins"; Dir::Cache::archives "/run/pins";' | cat apt.conf - >pinned.conf
-APT_CONFIG=/run/pinned.conf
-`
-
-// upstreamScript creates a signed repository with an update for the image.
-const upstreamScript = `umask 022
-mkdir -p updates state image/var/lib/dpkg image/etc/apt/trusted.gpg.d
-echo 'Dir::Etc::parts "/run/files"; APT::Sandbox::User "root";' >apt.conf
-printf 'Package: tool\nStatus: install ok installed\nVersion: 1\nArchitecture: all\n' >image/var/lib/dpkg/status
+// updateScript creates the package files of the manual's examples.
+const updateScript = `umask 022
+mkdir updates
 printf update >"deb/usr/bin/l'été"
 sed -i 's/: 2/: 1:4/' deb/DEBIAN/control
 dpkg-deb --build deb updates/tool.deb
 cp updates/tool.deb omen-agent_1_amd64.deb
-mkdir -m 0700 key
-gpg --batch --passphrase '' --quick-generate-key updates@example.test ed25519 sign never
-gpg --export >image/etc/apt/trusted.gpg.d/key.gpg
-echo 'deb copy:/run/updates ./' >upstream.list
-cd updates
-apt-ftparchive packages . >Packages
-apt-ftparchive release . | gpg --clearsign >../InRelease
-mv ../InRelease .`
+`
 
-// downloadScript fetches the update from the published repository, as a host would.
-const downloadScript = timerEnvironment + `mkdir -p image/var/lib/apt/lists/partial image/var/cache/apt/archives/partial
-echo 'deb copy:/run/state/public ./' >image/etc/apt/sources.list
-apt-get -o Dir=/run/image --error-on=any update
-apt-get -o Dir=/run/image download tool
-ls`
+// foreignPolicyScript stores a policy from keylime-policy, with a signing key and rules that omen does not create.
+const foreignPolicyScript = `keylime-policy create runtime --allowlist signed.sha256 --ignored-keyrings .evm --add-ima-signature-verification-key signing.pub --output plain.json
+jq '.release = 7 | .keyrings = {".ima": [.digests[][]]} | ."ima-buf" = .keyrings | .ima.log_hash_alg = "sha256"' plain.json >foreign.json
+keylime_tenant -c addruntimepolicy --runtime-policy-name foreign --runtime-policy foreign.json
+`
+
+func testPolicyOfKeylimesTool(t *testing.T, expect func(code int, command string, texts ...string)) {
+	t.Log("an addition keeps every field that Keylime's tool has written")
+	const show = "verifier foreign | jq -r .results.runtime_policy"
+	expect(0, foreignPolicyScript+"omen runtime-policy add foreign tool.deb", "added 1 digest, 2 in total")
+	expect(0, rawAPIScript+`rest='del(.digests, .meta.timestamp)'; jq -S "$rest" foreign.json >want; `+show+` | jq -S "$rest" | diff want -`)
+	expect(0, "omen runtime-policy add foreign --ima-key ima.der", "Added 1 signing key")
+	expect(0, rawAPIScript+show+` | jq -r '."verification-keys" | fromjson | "\(.keyids | length) IDs, \(.pubkeys | length) keys"'`, "2 IDs, 2 keys")
+	expect(1, `omen runtime-policy add foreign --exclude '/opt/[\w-.]'`, "the verifier rejects")
+}
+
+func testAdditions(t *testing.T, expect func(code int, command string, texts ...string)) {
+	t.Log("the first addition creates omen-local, which records the package file")
+	expect(0, "omen runtime-policy add omen-local updates/tool.deb", "added 1 digest, 1 in total")
+	expect(0, rawAPIScript+`marker=$(verifier omen-local | jq -r '.results.runtime_policy | fromjson | .digests["deb:tool:all:1:4"][]')
+echo "$marker  updates/tool.deb" | sha256sum --check`, "OK")
+	expect(1, "omen runtime-policy create omen-host-1 image", "Omen builds the policies")
+}

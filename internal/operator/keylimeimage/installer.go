@@ -33,11 +33,17 @@ type Verifier interface {
 	AwaitAttestation(ctx context.Context, uuid string) error
 }
 
+// A ChecksumStore keeps an image's checksums for "omen apply". [tenanthost.ChecksumStore] implements it.
+type ChecksumStore interface {
+	SaveImage(ctx context.Context, dir, tag string) error
+}
+
 // An Installer gives hosts the image with one tag.
 type Installer struct {
-	Hosts    Hosts
-	Verifier Verifier
-	Output   io.Writer
+	Hosts     Hosts
+	Verifier  Verifier
+	Checksums ChecksumStore
+	Output    io.Writer
 
 	Script     string // path of install.sh
 	Tag        string
@@ -50,6 +56,8 @@ type Change struct {
 	host  *fleet.Host
 	found remote.KeylimeHost
 	agent planner.KeylimeAgent
+
+	onlyAllows bool // the host has the image, but its additions may lack it
 }
 
 // An Image holds the paths of the two forms of the exported image.
@@ -68,7 +76,8 @@ func (i *Installer) Plan(ctx context.Context, hosts []*fleet.Host) (changes []Ch
 		if err := checkHost(found); err != nil {
 			return nil, nil, errhint.Errorf(`omen-setup is only for Debian and Ubuntu hosts without another Keylime agent. See "Install the image on a host" in /usr/share/doc/omen/docs/install.md`, "%s: %w", h.Name, err)
 		}
-		if i.keeps(found) {
+		onlyAllows := i.keeps(found) && i.MayUpdate && h.AttestPrograms && !i.SkipPolicy
+		if i.keeps(found) && !onlyAllows {
 			unchanged = append(unchanged, h.Name)
 			continue
 		}
@@ -76,7 +85,7 @@ func (i *Installer) Plan(ctx context.Context, hosts []*fleet.Host) (changes []Ch
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot update the Keylime agent on %s: %w", h.Name, err)
 		}
-		changes = append(changes, Change{host: h, found: found, agent: agent})
+		changes = append(changes, Change{host: h, found: found, agent: agent, onlyAllows: onlyAllows})
 	}
 	return changes, unchanged, nil
 }
@@ -111,14 +120,30 @@ func (i *Installer) findAgent(ctx context.Context, h *fleet.Host, found remote.K
 	switch {
 	case found.HasData, found.IsEnabled, found.IsActive:
 		return i.Verifier.Agent(ctx, h)
+	case h.AttestPrograms:
+		return i.findAdditions(ctx, h), nil
 	case h.Policy != "":
 		return planner.KeylimeAgent{Policies: []planner.RuntimePolicy{{Name: h.Policy, MayBeMissing: true}}}, nil
 	}
 	return planner.KeylimeAgent{}, nil
 }
 
+// findAdditions serves a reinstalled host, which keeps its policy. At a new site, the verifier cannot be reached yet.
+func (i *Installer) findAdditions(ctx context.Context, h *fleet.Host) planner.KeylimeAgent {
+	agent, err := i.Verifier.Agent(ctx, h)
+	if err != nil {
+		termsafe.Fprintf(i.Output, "%s: not adding the image to a runtime policy now: %s\n", h.Name, err)
+		termsafe.Fprintf(i.Output, "%s: \"omen apply\" adds it when it turns on attest_programs. If that is on already, repeat this command later with --tag %s\n", h.Name, i.Tag)
+		return planner.KeylimeAgent{}
+	}
+	return planner.KeylimeAgent{Policies: agent.Policies}
+}
+
 // Install changes one host after another, and stops at the first failure.
 func (i *Installer) Install(ctx context.Context, changes []Change, image Image) error {
+	if err := i.Checksums.SaveImage(ctx, image.Dir, i.Tag); err != nil {
+		termsafe.Fprintf(i.Output, "note: cannot save the image's checksums for hosts with attest_programs: %s\n", err)
+	}
 	for _, c := range changes {
 		if err := i.install(ctx, c, image); err != nil {
 			return fmt.Errorf("%s: %w", c.host.Name, err)
@@ -131,6 +156,10 @@ func (i *Installer) Install(ctx context.Context, changes []Change, image Image) 
 func (i *Installer) install(ctx context.Context, c Change, image Image) error {
 	if err := i.allowImage(ctx, c, image); err != nil {
 		return err
+	}
+	if c.onlyAllows {
+		i.report(c, "already has the Keylime agent "+i.Tag)
+		return nil
 	}
 	i.report(c, "copying and unpacking the image")
 	if err := i.Hosts.InstallKeylimeAgent(ctx, c.host, image.Archive, !c.found.HasData && c.agent.UUID == ""); err != nil {

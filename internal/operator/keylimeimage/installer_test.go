@@ -20,6 +20,7 @@ type fakeSite struct {
 	found   remote.KeylimeHost
 	failing string
 	calls   []string
+	isSaved bool
 }
 
 func (f *fakeSite) call(name string) error {
@@ -51,6 +52,11 @@ func (f *fakeSite) Allow(_ context.Context, policy planner.RuntimePolicy, _ stri
 	return f.call("allow:" + policy.Name)
 }
 
+func (f *fakeSite) SaveImage(context.Context, string, string) error {
+	f.isSaved = true
+	return nil
+}
+
 func (f *fakeSite) AwaitAttestation(context.Context, string) error { return f.call("await") }
 
 func TestImageIsAllowedBeforeItRunsAndRecordedAfterAttestation(t *testing.T) {
@@ -71,7 +77,7 @@ func TestImageIsAllowedBeforeItRunsAndRecordedAfterAttestation(t *testing.T) {
 		{name: "new", want: "allow:planned install:true record"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			installer := &Installer{Hosts: &tc.site, Verifier: &tc.site, Output: io.Discard, Tag: "v2", MayUpdate: true, SkipPolicy: tc.skipPolicy}
+			installer := &Installer{Hosts: &tc.site, Verifier: &tc.site, Checksums: &tc.site, Output: io.Discard, Tag: "v2", MayUpdate: true, SkipPolicy: tc.skipPolicy}
 			changes, _, err := installer.Plan(t.Context(), []*fleet.Host{{Name: "node1", Policy: "planned"}})
 			if err == nil {
 				err = installer.Install(t.Context(), changes, Image{})
@@ -83,9 +89,34 @@ func TestImageIsAllowedBeforeItRunsAndRecordedAfterAttestation(t *testing.T) {
 	}
 }
 
+func TestImageIsAllowedForHostThatAttestsPrograms(t *testing.T) {
+	current := remote.KeylimeHost{IsOwn: true, HasImage: true, Tag: "v2", HasData: true, IsActive: true}
+	for name, tc := range map[string]struct {
+		site                    fakeSite
+		lacksSetting, lacksFlag bool
+		want                    string
+	}{
+		"reinstalled host":    {want: "look-up allow:current install:true record"},
+		"new site":            {site: fakeSite{failing: "look-up"}, want: "look-up install:true record"},
+		"has the image":       {site: fakeSite{found: current}, want: "look-up allow:current"},
+		"without --tag":       {site: fakeSite{found: current}, lacksFlag: true},
+		"without the setting": {site: fakeSite{found: current}, lacksSetting: true},
+		"setting comes later": {lacksSetting: true, want: "install:true record"},
+	} {
+		installer := &Installer{Hosts: &tc.site, Verifier: &tc.site, Checksums: &tc.site, Output: io.Discard, Tag: "v2", MayUpdate: !tc.lacksFlag}
+		changes, _, err := installer.Plan(t.Context(), []*fleet.Host{{Name: "node1", AttestPrograms: !tc.lacksSetting}})
+		if len(changes) > 0 {
+			err = installer.Install(t.Context(), changes, Image{})
+		}
+		if got := strings.Join(tc.site.calls, " "); got != tc.want || err != nil || tc.site.isSaved != (tc.want != "") {
+			t.Errorf("%s: got %q and %v, want %q. Saved: %t", name, got, err, tc.want, tc.site.isSaved)
+		}
+	}
+}
+
 func TestUpdateStopsAtFirstUnattestedHost(t *testing.T) {
 	site := &fakeSite{found: remote.KeylimeHost{IsOwn: true, HasImage: true, IsActive: true}, failing: "await"}
-	installer := &Installer{Hosts: site, Verifier: site, Output: io.Discard, Tag: "v2", MayUpdate: true}
+	installer := &Installer{Hosts: site, Verifier: site, Checksums: site, Output: io.Discard, Tag: "v2", MayUpdate: true}
 	changes, _, err := installer.Plan(t.Context(), []*fleet.Host{{Name: "node1"}, {Name: "node2"}})
 	if err != nil {
 		t.Fatal(err)

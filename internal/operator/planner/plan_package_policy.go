@@ -4,7 +4,9 @@ package planner
 
 import (
 	"fmt"
+	"slices"
 
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -16,6 +18,8 @@ type RuntimePolicy struct {
 	IsManual bool
 	// MayBeMissing is true if the host is not in the verifier yet, so that the operator can still create the policy.
 	MayBeMissing bool
+	// IsAdditions is true if the host has attest_programs, and its own policy has a copy of this policy.
+	IsAdditions bool
 }
 
 // String describes the policy for a message.
@@ -26,9 +30,15 @@ func (r RuntimePolicy) String() string {
 	return fmt.Sprintf("runtime policy %q", r.Name)
 }
 
-// planPackagePolicies keeps the omen-agent package from a host until the host's runtime policies allow it. Only
-// the host shows whether it needs the package, so the step also covers installations that the plan does not expect.
+// planPackagePolicies plans the changes of the host's runtime policies.
 func (p *hostPlanner) planPackagePolicies(v visit) {
+	p.planPackageGuard(v)
+	p.planSavedChecksums(v)
+}
+
+// planPackageGuard keeps the omen-agent package from a host until the host's runtime policies allow it. Only
+// the host shows whether it needs the package, so the step also covers installations that the plan does not expect.
+func (p *hostPlanner) planPackageGuard(v visit) {
 	if !p.options.AllowPackage || !v.connects {
 		return
 	}
@@ -59,6 +69,12 @@ func (p *hostPlanner) runtimePolicies() (policies []RuntimePolicy) {
 		names = lists.Union(names, stored.Binding.ManualPolicies.Runtime)
 	}
 	names = lists.Union(names, stored.InheritedPolicies.Runtime)
+	if stored.WantsPrograms() {
+		// The host's own policy changes only through its additions.
+		additions := stored.Settings.Additions()
+		policies = append(policies, RuntimePolicy{Name: additions, MayBeMissing: !stored.Status.Added, IsAdditions: true})
+		names = slices.DeleteFunc(lists.Subtract(names, additions), keylimestate.IsHostPolicy)
+	}
 	for _, name := range lists.Subtract(names, "") {
 		policies = append(policies, RuntimePolicy{Name: name, MayBeMissing: !stored.Status.Added})
 	}

@@ -20,6 +20,11 @@ func TestPackageWaitsForEveryPolicyOfHost(t *testing.T) {
 	drifted.Policy = "old"
 	byHand.HasRuntimePolicy = true
 	managed := keylimestate.Record{Settings: &keylimestate.Settings{Policy: "base"}, Status: added}
+	own := added
+	own.Policy = keylimestate.HostPolicyName(tpmA)
+	checked := func(additions string) keylimestate.Record {
+		return keylimestate.Record{Settings: &keylimestate.Settings{Policy: additions, Programs: true}, Status: own}
+	}
 	keptPolicies := keylimestate.Policies{Runtime: "omen-kept-1"}
 	base, manual := RuntimePolicy{Name: "base"}, RuntimePolicy{Name: "a", IsManual: true}
 	for name, tc := range map[string]struct {
@@ -35,6 +40,10 @@ func TestPackageWaitsForEveryPolicyOfHost(t *testing.T) {
 			options: upgrade, want: []RuntimePolicy{{Name: "omen-kept-1"}}},
 		"previous TPM's policy": {line: `attest = true`, record: keylimestate.Record{InheritedPolicies: keptPolicies},
 			options: upgrade, want: []RuntimePolicy{{Name: "omen-kept-1", MayBeMissing: true}}},
+		"local additions": {line: "attest = true\nattest_programs = true", record: checked(""), options: upgrade, want: []RuntimePolicy{{Name: "omen-local", IsAdditions: true}}},
+		"named additions": {line: "attest = 'base'\nattest_programs = true", record: checked("base"), options: upgrade, want: []RuntimePolicy{{Name: "base", IsAdditions: true}}},
+		"own policy is still enforced": {line: `attest = true`, record: keylimestate.Record{Settings: &keylimestate.Settings{}, Status: own},
+			options: upgrade, want: []RuntimePolicy{{Name: own.Policy}}},
 		"manual policy":     {record: keylimestate.Record{Status: byHand}, options: upgrade, want: []RuntimePolicy{manual}},
 		"migration":         {line: `attest = "base"`, record: keylimestate.Record{Status: byHand}, options: upgrade, want: []RuntimePolicy{base, manual}},
 		"not added yet":     {line: `attest = "base"`, options: upgrade, want: []RuntimePolicy{{Name: "base", MayBeMissing: true}}},

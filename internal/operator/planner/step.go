@@ -59,6 +59,7 @@ const (
 	ActivateBoot           // enforce the boot policy, for which OpenBao needed a login
 	CheckSuccessors        // fail unless the services of [HostDiff.Successors] work
 	GuardPackage           // install no package until [HostDiff.RuntimePolicies] allow it
+	AllowChecksums         // add [Step.Checksums] to the additions of a host with attest_programs
 )
 
 // A Step is one change to a host. It has either requests or an action. A step with neither only announces
@@ -77,6 +78,8 @@ type Step struct {
 	IfNotDone string
 	// Resets is true if the requests clear any Keylime violation that the host has by then.
 	Resets bool
+	// Checksums is set for the action AllowChecksums.
+	Checksums []SavedChecksums
 
 	lines []line // what the plan prints
 }

@@ -20,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
 	"funlab.casa/omen/internal/operator/runtimepolicy"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -39,8 +40,14 @@ type Policies struct {
 
 // additions holds the outcome for each package file. Its mutex also serializes the changes of the policy.
 type additions struct {
-	mu     sync.Mutex
-	byFile map[string]error
+	mu       sync.Mutex
+	bySource map[source]error
+}
+
+// A source is a file, and the way in which it is added.
+type source struct {
+	file        string
+	isAdditions bool
 }
 
 // Guard keeps the package from h until the verifier allows it in each of the policies. onAdd receives a note
@@ -59,6 +66,17 @@ func (p *Policies) Guard(h *fleet.Host, policies []planner.RuntimePolicy, onAdd 
 }
 
 const skipHint = `if you have allowed the package in the policy yourself, add --skip-policy. See "Upgrade omen-agent" in /usr/share/doc/omen/docs/reference/runtime-policies.md`
+
+// AllowSaved adds saved checksums to the additions of a host. onAdd receives a note if that has changed the policy.
+func (p *Policies) AllowSaved(ctx context.Context, policy planner.RuntimePolicy, saved planner.SavedChecksums, onAdd func(note string)) error {
+	err := p.Allow(ctx, policy, saved.File, func() { onAdd(fmt.Sprintf("added %s to %s", saved, policy)) })
+	if err == nil {
+		return nil
+	}
+	hint := fmt.Sprintf(`to continue without it, pass %s to "omen runtime-policy add" on the tenant's host yourself, and add --skip-policy`, saved.File)
+	// The cause is not wrapped, for the same reason as in Guard.
+	return errhint.Errorf(strings.TrimSpace(errhint.Of(err)+"\n"+hint), "cannot allow %s in %s: %s", saved, policy, err.Error())
+}
 
 // Allow returns once the verifier allows the programs of a package or an unpacked image in a policy. It calls onAdd
 // if it has changed the policy.
@@ -81,15 +99,16 @@ func (p *Policies) Allow(ctx context.Context, policy planner.RuntimePolicy, file
 }
 
 func (p *Policies) addOnce(ctx context.Context, policy planner.RuntimePolicy, file string, onAdd func()) error {
-	value, _ := p.additions.LoadOrStore(policy.Name, &additions{byFile: map[string]error{}})
+	value, _ := p.additions.LoadOrStore(policy.Name, &additions{bySource: map[source]error{}})
 	done := value.(*additions)
 	done.mu.Lock()
 	defer done.mu.Unlock()
-	if err, isDone := done.byFile[file]; isDone {
+	key := source{file, policy.IsAdditions}
+	if err, isDone := done.bySource[key]; isDone {
 		return err
 	}
-	count, err := p.add(ctx, policy.Name, file)
-	done.byFile[file] = err
+	count, err := p.add(ctx, policy, file)
+	done.bySource[key] = err
 	if count > 0 {
 		onAdd()
 	}
@@ -97,30 +116,40 @@ func (p *Policies) addOnce(ctx context.Context, policy planner.RuntimePolicy, fi
 }
 
 // add returns the number of digests that the policy has gained.
-func (p *Policies) add(ctx context.Context, name, file string) (int, error) {
+func (p *Policies) add(ctx context.Context, policy planner.RuntimePolicy, file string) (int, error) {
+	name := policy.Name
 	tenant := Find(p.Fleet)
 	if tenant == nil {
 		return 0, errors.New("no host in the fleet file has tenant")
 	}
-	checksums, err := runtimepolicy.Checksums(ctx, file, false)
+	checksums, err := runtimepolicy.Checksums(ctx, file, policy.IsAdditions)
 	if err != nil {
 		return 0, errors.New(err.Error()) // without its hint, which is for the tenant's host
 	}
 	output, err := p.Runner.AddToPolicy(ctx, *tenant, name, checksums)
-	if err != nil && strings.HasPrefix(err.Error(), keylimetenant.ErrNoPolicy.Error()) {
-		return 0, fmt.Errorf("%w of that name", keylimetenant.ErrNoPolicy)
-	}
 	if err != nil {
-		return 0, fmt.Errorf(`"omen runtime-policy add" has failed on %s: %w`, tenant.Name, err)
+		return 0, explainFailedAdd(err, policy, tenant.Name)
 	}
 	var result runtimepolicy.Allowed
 	if err := json.Unmarshal(output, &result); err != nil || result.Policy != name {
 		return 0, fmt.Errorf(`"omen runtime-policy add" has printed %.100q on %s`, output, tenant.Name)
 	}
-	if !result.InUse { // even if it has added nothing, because an earlier run may have just changed the policy
+	if !result.InUse || (policy.IsAdditions && !result.InHostPolicies) { // even if it has added nothing, because an earlier run may have just changed the policy
 		return result.Added, errhint.Errorf("upgrade omen on "+tenant.Name+", then run the same command again", "omen on %s is too old to wait for the verifier", tenant.Name)
 	}
 	return result.Added, nil
+}
+
+func explainFailedAdd(cause error, policy planner.RuntimePolicy, tenant string) error {
+	// An omen that does not create the local policy is too old, and its response must not pass as "may be missing".
+	if strings.HasPrefix(cause.Error(), keylimetenant.ErrNoPolicy.Error()) && policy.Name != keylimestate.LocalPolicy {
+		return fmt.Errorf("%w of that name", keylimetenant.ErrNoPolicy)
+	}
+	err := fmt.Errorf(`"omen runtime-policy add" has failed on %s: %w`, tenant, cause)
+	if policy.IsAdditions && errhint.Of(err) == "" {
+		return errhint.Errorf("for attest_programs, "+tenant+" needs this version of omen", "%w", err)
+	}
+	return err
 }
 
 // Find returns this machine if it has tenant, and otherwise the host that polls Keylime, if any.

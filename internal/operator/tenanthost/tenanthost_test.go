@@ -56,24 +56,28 @@ func writeSource(t *testing.T) string {
 func TestPackageIsWithheldUnlessVerifierAllowsIt(t *testing.T) {
 	missing := errors.New(`the verifier has no runtime policy "base"`)
 	base := planner.RuntimePolicy{Name: "base"}
+	additions := planner.RuntimePolicy{Name: "base", IsAdditions: true}
 	for name, tc := range map[string]struct {
 		policy    planner.RuntimePolicy
 		runner    fakeRunner
 		hasTenant bool
 		want      string // "" if the host gets the package
 	}{
-		"added":                    {policy: base, hasTenant: true, runner: fakeRunner{output: added}},
-		"no tenant":                {policy: base, runner: fakeRunner{output: added}, want: "no host in the fleet file has tenant"},
-		"signed":                   {policy: base, hasTenant: true, runner: fakeRunner{err: errors.New("it is signed")}, want: "failed on server: it is signed"},
-		"tenant is unreachable":    {policy: base, hasTenant: true, runner: fakeRunner{err: remote.ErrManualJoin}, want: "failed on server"},
-		"unexpected output":        {policy: base, hasTenant: true, runner: fakeRunner{output: "{}"}, want: "has printed"},
-		"added without waiting":    {policy: base, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "added": 1}`}, want: "too old"},
-		"allowed earlier":          {policy: base, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "added": 0, "in_use": true}`}},
-		"repeated without waiting": {policy: base, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "added": 0}`}, want: "too old"},
-		"missing":                  {policy: base, hasTenant: true, runner: fakeRunner{err: missing}, want: "has no runtime policy"},
-		"still to be created":      {policy: planner.RuntimePolicy{Name: "base", MayBeMissing: true}, hasTenant: true, runner: fakeRunner{err: missing}},
-		"new host, other error":    {policy: planner.RuntimePolicy{Name: "base", MayBeMissing: true}, hasTenant: true, runner: fakeRunner{err: errors.New("down")}, want: "down"},
-		"policy of unknown name":   {policy: planner.RuntimePolicy{Name: "uuid", IsManual: true}, hasTenant: true, runner: fakeRunner{err: missing}, want: "does not reveal"},
+		"added":                       {policy: base, hasTenant: true, runner: fakeRunner{output: added}},
+		"no tenant":                   {policy: base, runner: fakeRunner{output: added}, want: "no host in the fleet file has tenant"},
+		"signed":                      {policy: base, hasTenant: true, runner: fakeRunner{err: errors.New("it is signed")}, want: "failed on server: it is signed"},
+		"tenant is unreachable":       {policy: base, hasTenant: true, runner: fakeRunner{err: remote.ErrManualJoin}, want: "failed on server"},
+		"unexpected output":           {policy: base, hasTenant: true, runner: fakeRunner{output: "{}"}, want: "has printed"},
+		"added without waiting":       {policy: base, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "added": 1}`}, want: "too old"},
+		"allowed earlier":             {policy: base, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "added": 0, "in_use": true}`}},
+		"repeated without waiting":    {policy: base, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "added": 0}`}, want: "too old"},
+		"copied to the hosts":         {policy: additions, hasTenant: true, runner: fakeRunner{output: `{"policy": "base", "in_use": true, "in_host_policies": true}`}},
+		"not copied to the hosts":     {policy: additions, hasTenant: true, runner: fakeRunner{output: added}, want: "too old"},
+		"local policy is not created": {policy: planner.RuntimePolicy{Name: "omen-local", MayBeMissing: true, IsAdditions: true}, hasTenant: true, runner: fakeRunner{err: missing}, want: "failed on server"},
+		"missing":                     {policy: base, hasTenant: true, runner: fakeRunner{err: missing}, want: "has no runtime policy"},
+		"still to be created":         {policy: planner.RuntimePolicy{Name: "base", MayBeMissing: true}, hasTenant: true, runner: fakeRunner{err: missing}},
+		"new host, other error":       {policy: planner.RuntimePolicy{Name: "base", MayBeMissing: true}, hasTenant: true, runner: fakeRunner{err: errors.New("down")}, want: "down"},
+		"policy of unknown name":      {policy: planner.RuntimePolicy{Name: "uuid", IsManual: true}, hasTenant: true, runner: fakeRunner{err: missing}, want: "does not reveal"},
 	} {
 		hosts := ""
 		if tc.hasTenant {
