@@ -67,7 +67,7 @@ func (j *job) isAbandoned(ctx context.Context) bool {
 func (j *job) resolve(ctx context.Context) {
 	indexes := j.selectIndexes()
 	if len(indexes) == 0 {
-		j.result.Error = "the tenant's host has no signed apt source in /etc/apt or " + SourcesDir
+		j.result.Error = `the tenant's host has no signed apt source. See "Add package sources" in the manual (keylime.md)`
 		return
 	}
 	snapshots := make([]snapshot, len(indexes))
