@@ -47,7 +47,7 @@ type lossSite struct {
 func TestRestoreOfQuickStartSite(t *testing.T) {
 	quick := newMachinesOfQuickStart(t)
 	quick.node.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", imaListConfig)
-	runPage(t, quick.tools.Module, page{path: quickStart, values: quick.values, untrustedTPMs: true, hasBuildStep: true}, quick.debianHost)
+	quick.followQuickStart()
 	quick.unsealKey = quick.values["UNSEAL_KEY"]
 	quick.mustRun("echo '. /etc/profile.d/openbao.sh' >>.profile && cp tpm-roots.pem vendor.pem")
 	quick.pollFaster()

@@ -26,10 +26,10 @@ const quickStart = "README.md#quick-start"
 // Keylime's images. make has run the first command, which builds the packages.
 func TestReadmeQuickStart(t *testing.T) {
 	s := newMachinesOfQuickStart(t)
-	if count := countCommands(t, s.tools.Module); count > 9 {
-		t.Errorf("the quick start has %d commands", count)
+	if count := countCommands(t, s.tools.Module); count != 9 {
+		t.Errorf("the quick start has %d commands and files, but promises eight commands and one file", count)
 	}
-	runPage(t, s.tools.Module, page{path: quickStart, values: s.values, untrustedTPMs: true, hasBuildStep: true}, s.debianHost)
+	s.followQuickStart()
 	s.unsealKey = s.values["UNSEAL_KEY"]
 	s.mustRun("cat /etc/profile.d/openbao.sh >>.profile")
 	s.pollFaster()
@@ -52,6 +52,14 @@ func TestReadmeQuickStart(t *testing.T) {
 	s.waitForAttestations(s.uuid)
 	s.rebootWithSealedKeys()
 	s.waitForKeylimeState(s.node, "attested")
+}
+
+// followQuickStart adds the option that the README names for virtual machines.
+func (s *containerSite) followQuickStart() {
+	s.t.Helper()
+	s.values["--keylime"] = "--keylime --virtual-roots tpm-roots.pem"
+	defer delete(s.values, "--keylime")
+	runPage(s.t, s.tools.Module, page{path: quickStart, values: s.values, untrustedTPMs: true, hasBuildStep: true}, s.debianHost)
 }
 
 // countCommands counts a written file as one command.
