@@ -57,8 +57,8 @@ func TestReadmeQuickStart(t *testing.T) {
 // followQuickStart adds the option that the README names for virtual machines.
 func (s *containerSite) followQuickStart() {
 	s.t.Helper()
-	s.values["--keylime"] = "--keylime --virtual-roots tpm-roots.pem"
-	defer delete(s.values, "--keylime")
+	s.values["omen init"] = "omen init --virtual-roots tpm-roots.pem"
+	defer delete(s.values, "omen init")
 	runPage(s.t, s.tools.Module, page{path: quickStart, values: s.values, untrustedTPMs: true, hasBuildStep: true}, s.debianHost)
 }
 

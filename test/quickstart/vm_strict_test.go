@@ -86,7 +86,7 @@ func (s *site) addDeployHook() {
 	web3 := s.guest.forTest(s.t)
 	web3.name = "web3"
 	s.WriteFile("/srv/files/usr/local/bin/after-renewal", s.firstBlock(hookGuide))
-	s.follow(ownFilesGuide)
+	s.runPage(s.node(), page{path: ownFilesGuide, values: map[string]string{"omen-local": "base"}})
 	s.runPage(s.node(), page{path: hookGuide, values: map[string]string{"web3": "node1"}}, web3)
 	s.guest.runAndMatch("0", "cat "+kernelIMALog, " /usr/local/bin/after-renewal")
 }

@@ -80,7 +80,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	// The user keylime may own this file, which Python would evaluate as root.
 	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
 	must.OK(t, host.WriteFile(logging, []byte("[handler_consoleHandler]\nclass = FileHandler\nargs = ('/run/marker',)\n"), 0o644))
-	expect(0, guideCommands(t, "docs/keylime.md#allow-programs-that-are-in-no-package"), "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
+	expect(0, strings.ReplaceAll(guideCommands(t, "docs/keylime.md#allow-programs-that-are-in-no-package"), "omen-local", "base"), "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
 	expect(0, "test ! -e marker; keylime-policy --help; rm marker "+logging)
 	expect(0, updateScript+"omen runtime-policy add base updates/tool.deb", "added 1 digest, 5 in total")
 
