@@ -71,6 +71,7 @@ func (c *controllerEnv) run(program string) {
 
 func TestControllerBuildsHostsPolicyFromItsPackages(t *testing.T) {
 	c := newControllerEnv(t)
+	c.addPolicyRule(c.ctx, t, `path "auth/tpm/host/+/packages" { capabilities = ["read"] }`)
 	files := c.publishPrograms("true", "old", "new", "other")
 	c.writeAuthEndpoint("host/auth/keylime", map[string]any{"address": testnet.AuthIP, "programs": true})
 	c.waitForState("auth", "attested")
