@@ -302,6 +302,7 @@ func (p *poll) isJobDue(h *hostState) bool {
 		t.inputs = inputs
 		t.changedAt = now
 		t.retryAt = now
+		h.withdrawStaleStage()
 	}
 	switch {
 	case h.ProvenTPMID == "":
@@ -312,6 +313,15 @@ func (p *poll) isJobDue(h *hostState) bool {
 		return true
 	}
 	return !h.isSettled() && !now.Before(t.retryAt)
+}
+
+// withdrawStaleStage keeps "omen apply --wait" from naming a step that the operator may just have taken.
+func (h *hostState) withdrawStaleStage() {
+	t := h.progress
+	isStale := t.answer.List != h.ListDigest || t.hasOldAdditions()
+	if isStale && h.ListDigest != "" && !t.answer.Assigned && t.answer.Stage != keylimestate.StageAssigning {
+		t.answer.Stage = keylimestate.StageResolving
+	}
 }
 
 func (t *hostProgress) hasOldAdditions() bool {

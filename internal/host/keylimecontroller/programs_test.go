@@ -99,6 +99,8 @@ func TestAdditionsCompleteTheCheck(t *testing.T) {
 
 	marker := allowlist.Entry{Path: allowlist.Marker("local", "amd64", "1"), Digest: incoming("local=1")[0].SHA256}
 	f.setAdditions(keylimestate.LocalPolicy, marker, program("local=1"), program("job=1"))
+	f.poll()
+	f.checkAnswer("resolving local:unknown")
 	f.settle()
 	f.checkAssigned()
 
