@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 
+	"funlab.casa/omen/internal/host/programfiles"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testnet"
 )
@@ -116,4 +117,17 @@ func testRequireAttestation(f *fixture, lvl level) {
 	_, table := f.newKeylimeServer()
 	f.apply(lvl.agentFleetWith(agent, "require_attestation", `"3h"`, "false") + "attest = true\n" + table)
 	f.wantContains(f.runAsOperator(0, "bao read -format=json auth/tpm/keylime"), `"limit": 10800`)
+}
+
+// testAttestPrograms checks that one "omen apply" gives a new host its hooks, and that the next one removes
+// them. The virtual machines test the check itself, which needs IMA.
+func testAttestPrograms(f *fixture, lvl level) {
+	f.initialize("--keylime")
+	agent := f.newStockHost("agent")
+	_, table := f.newKeylimeServer()
+	f.apply(lvl.agentFleetWith(agent, "attest_programs", "true", "false") + "attest = true\n" + table)
+	f.wantContains(agent.run(0, "cat "+programfiles.AptHookFile), "allow-packages")
+
+	f.apply(lvl.agentFleetWith(agent, "attest", "true", "false") + table)
+	agent.run(0, "test ! -e "+programfiles.AptHookFile)
 }

@@ -40,6 +40,7 @@ func testsByKey() map[string]func(*fixture) {
 		"login_key":     testLoginKey,
 		"secrets":       testSecrets,
 
+		"attest_programs":     testAttestPrograms,
 		"require_attestation": testRequireAttestation,
 		"ssh_user":            testSSHUser,
 		"trust":               testTrust,

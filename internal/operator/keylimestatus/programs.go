@@ -68,7 +68,10 @@ const (
 // [Attestations.ForHost], and r is the host's last report. Either may be nil.
 func (index *Attestations) ExplainPrograms(a *Attestation, host string, r *report.Report) {
 	record := index.Record(host)
-	if a == nil || !record.WantsPrograms() || index.Outage() != nil {
+	if a == nil || !record.WantsPrograms() {
+		return
+	}
+	if index.Poll != nil && !index.Poll.IsCurrent() { // the answer may be out of date, and the outage is a problem itself
 		return
 	}
 	answer := keylimestate.Programs{Stage: keylimestate.StageNoList}
