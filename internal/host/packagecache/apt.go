@@ -119,8 +119,31 @@ func (a apt) download(ctx context.Context, b build, target string) error {
 	path := (&url.URL{Path: b.filename}).EscapedPath()
 	path = strings.ReplaceAll(path, "+", "%2b") // as apt does, because S3 would read a space
 	size := "Checksum-FileSize:" + strconv.FormatInt(b.size, 10)
-	_, err := a.run(ctx, "apt.conf", "/usr/lib/apt/apt-helper", "-qq", "download-file", b.repository+path, target, size)
+	repository, options, err := a.hideURL(b.repository)
+	if err != nil {
+		return err
+	}
+	args := append(options, "-qq", "download-file", repository+path, target, size)
+	_, err = a.run(ctx, "apt.conf", "/usr/lib/apt/apt-helper", args...)
 	return err
+}
+
+// hideURL keeps a repository's URL out of the command line, because its path may hold a token. It puts the URL
+// into a list of one mirror, and returns that list's URL with the options that make apt use it.
+func (a apt) hideURL(repository string) (alias string, options []string, err error) {
+	if !strings.HasPrefix(repository, "http") {
+		return repository, nil, nil
+	}
+	mirrors := filepath.Join(a.dir, digest(repository))
+	sources := mirrors + ".list" // apt accepts only the mirror lists that a source names
+	alias = "mirror+file:" + mirrors + "/"
+	if err := safefs.WriteFile(mirrors, []byte(repository+"\n"), 0o600); err != nil {
+		return "", nil, err
+	}
+	if err := safefs.WriteFile(sources, []byte("deb "+alias+" ./\n"), 0o600); err != nil {
+		return "", nil, err
+	}
+	return alias, []string{"-o", "Dir::Etc::sourcelist=" + sources, "-o", "Dir::Etc::sourceparts=" + a.dir + "/empty"}, nil
 }
 
 func (a apt) run(ctx context.Context, config, program string, args ...string) (string, error) {

@@ -4,6 +4,7 @@ package packagecache
 
 import (
 	"bytes"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"net/http"
@@ -352,6 +353,25 @@ func TestErrorHasNoSecretFromURL(t *testing.T) {
 	if strings.Contains(err.Error(), "secret") {
 		t.Error(err)
 	}
+}
+
+// Some private repositories have their token in the URL's path, and every user can read a command line.
+func TestCommandLinesHaveNoTokenFromURL(t *testing.T) {
+	f := newFixture(t)
+	token := rand.Text()
+	must.OK(t, os.Symlink(".", f.repo.Dir+"/"+token))
+	f.write(sourcesFile, strings.Replace(f.repo.Source(), f.repo.URL, f.repo.URL+"/"+token, 1))
+	f.repo.Intercept(func(http.ResponseWriter, *http.Request) bool {
+		files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+		for _, file := range files {
+			if line, _ := os.ReadFile(file); strings.Contains(string(line), token) {
+				t.Errorf("a process has the command line %q", line)
+			}
+		}
+		return false
+	})
+	f.expect("resolved")(f.resolve("web", f.publish("tool")))
+	f.expectDownloads(1)
 }
 
 func TestTenantWithoutSourcesIsAnError(t *testing.T) {
