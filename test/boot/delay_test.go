@@ -22,6 +22,7 @@ func TestAttestProgramsDelaysOnlyTheKeylimeAgent(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 30*time.Minute)
 	t.Cleanup(cancel)
 	h := newTestHost(ctx, t)
+	must.OK(t, h.container.RootFS().WriteFile("/usr/bin/apt-get", "")) // this root has only dpkg
 	h.setAttestPrograms(true)
 
 	t.Log("the daemon installs the files from its sandbox, and delays nothing in this boot")
@@ -30,7 +31,7 @@ func TestAttestProgramsDelaysOnlyTheKeylimeAgent(t *testing.T) {
 	h.MustRun("ls", programfiles.AptHookFile, programfiles.DpkgHookFile, "/etc/ima/omen-policy", "/etc/dracut.conf.d/omen.conf")
 	h.MustRun("systemctl", "daemon-reload")
 	h.MustRun("systemctl", "restart", debian.KeylimeAgentService)
-	h.CheckUnitStates(healthyUnits)
+	h.WaitUntilServed()
 
 	t.Log("the next boot finishes without the Keylime agent, and no check fails")
 	h.powerCycle()
@@ -48,6 +49,9 @@ func TestAttestProgramsDelaysOnlyTheKeylimeAgent(t *testing.T) {
 	if h.WaitUntilServed().Equal(first) {
 		t.Error("the old certificate is served")
 	}
+	if journal := h.Journal(debian.AgentService); strings.Contains(journal, "event=alarm") {
+		t.Errorf("the daemon has raised an alarm:\n%s", journal)
+	}
 
 	t.Log("so does the daemon's renewal at boot")
 	h.certs[0].DNS = nil
@@ -57,6 +61,13 @@ func TestAttestProgramsDelaysOnlyTheKeylimeAgent(t *testing.T) {
 	wait.For(t, 2*unitfile.DelayTime, "the Keylime agent starts", func() bool { return h.KeylimeStartCount() > 0 })
 	h.WaitForJournal(debian.AgentService, "renewed")
 	h.wantDelayedStart()
+	h.WaitUntilServed()
+
+	t.Log("stopping the Keylime agent ends the delay, so that nothing starts it later")
+	h.powerCycle()
+	h.MustRun("systemctl", "stop", debian.KeylimeAgentService)
+	wait.For(t, time.Minute, "the delay ends", func() bool { return h.UnitProperty(unitfile.Delay, "ActiveState") == "inactive" })
+	h.MustRun("systemctl", "start", debian.KeylimeAgentService)
 	h.WaitUntilServed()
 
 	t.Log("without the setting, the hooks and the delay are gone")

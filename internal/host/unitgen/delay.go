@@ -67,9 +67,12 @@ func keylimeAgentUnit(c *config.Config, root string) string {
 	if i < 0 {
 		return ""
 	}
+	cert := &c.Certificates[i]
 	files := findUnitFiles(root)
-	for _, unit := range unitsOf(&c.Certificates[i]) {
-		if checkUnitName(unit) == nil && len(files.read(unit)) > 0 { // makePlan already reports an invalid name
+	for _, unit := range unitsOf(cert) {
+		// A configured unit may come from another generator, such as Podman's.
+		mayExist := cert.Service.Unit != "" || len(files.read(unit)) > 0
+		if mayExist && checkUnitName(unit) == nil { // makePlan already reports an invalid name
 			return unit
 		}
 	}

@@ -22,6 +22,7 @@ func TestKeylimeAgentIsDelayedOnlyWithAttestPrograms(t *testing.T) {
 		"packaged unit":       {pullConfig, "usr/lib/systemd/system/keylime_agent.service", true, true},
 		"unit of omen-setup":  {pullConfig, "etc/systemd/system/keylime_agent.service", true, true},
 		"named unit":          {pullConfig + "service.unit = \"mine.service\"\n", "etc/systemd/system/mine.service", true, true},
+		"generated unit":      {pullConfig + "service.unit = \"mine.service\"\n", "run/systemd/generator/mine.service", true, true},
 		"without the setting": {pullConfig, "usr/lib/systemd/system/keylime_agent.service", false, false},
 		"without its unit":    {pullConfig, "etc/systemd/system/mine.service", true, false},
 		"push agent":          {"[[certificate]]\nprofile = \"keylime-push-agent\"\n", "usr/lib/systemd/system/keylime_push_model_agent.service", true, false},
