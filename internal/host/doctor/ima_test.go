@@ -58,7 +58,7 @@ var imaCheckTests = map[string]func(*testing.T){
 }
 
 func TestGuideInstallsIMAPolicyThatUnitLoads(t *testing.T) {
-	guide := string(must.Get(os.ReadFile("../../../docs/keylime.md"))(t))
+	guide := string(must.Get(os.ReadFile("../../../docs/reference/runtime-policies.md"))(t))
 	if !strings.Contains(guide, "/ima/ima-policy "+omenIMAPolicy+"\n") {
 		t.Errorf("the guide does not install %s", omenIMAPolicy)
 	}
