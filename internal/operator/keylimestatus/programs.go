@@ -78,6 +78,9 @@ func (index *Attestations) ExplainPrograms(a *Attestation, host string, r *repor
 	if record.Programs != nil {
 		answer = *record.Programs
 	}
+	if answer.Detail == keylimestate.DownloadingDetail { // a part of every update; the host's hook raises an alarm if it takes too long
+		answer.Detail = ""
+	}
 	p := &Programs{Stage: answer.Stage, Additions: record.Settings.Additions()}
 	a.Programs = p
 	if answer.Stage == keylimestate.StageChecked {
@@ -167,7 +170,7 @@ func (p *Programs) explainStage(answer keylimestate.Programs, r *report.Report) 
 	case keylimestate.StageReboot:
 		p.askForReboot()
 		if r != nil && (r.Programs == report.ProgramsMeasured || r.Programs == report.ProgramsSitePolicy) {
-			p.wait("the tenant's host has not read the host's IMA log since the reboot")
+			p.wait(withCause("the tenant's host has not read the host's IMA log since the reboot", answer.Detail))
 		}
 	case keylimestate.StageSHA1:
 		p.askOnHost("the host's IMA log does not use SHA-256", "The host must boot with the kernel option ima_hash=sha256. "+seeProgramsHint, runline.AgentDoctor())

@@ -96,9 +96,9 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 	}
 }
 
-// apt's cache may hold packages that are refused, and that no one installs.
+// A download is a part of every update, and apt's cache may hold refused packages that no one installs.
 func TestCheckedHostHasNoProblem(t *testing.T) {
-	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1}, withPolicy("omen-host-a"))
+	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1, Detail: keylimestate.DownloadingDetail}, withPolicy("omen-host-a"))
 	if a.Programs.Detail != "" || a.ProgramChecks() != ProgramsChecked || a.String() != "attested by Keylime (programs checked)" {
 		t.Errorf("got %s with %+v", a, a.Programs)
 	}

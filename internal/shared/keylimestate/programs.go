@@ -27,6 +27,9 @@ const (
 	// NoList is the value of [ProgramsMetadata] while OpenBao has no list from the host.
 	NoList = "none"
 
+	// DownloadingDetail is the value of Programs.Detail during a download. Any other value names a fault.
+	DownloadingDetail = "the tenant's host is downloading packages"
+
 	// MaxListed is the maximum length of Programs.Refused and of Programs.Paths.
 	MaxListed = 20
 	// maxProgramsSize is the maximum size of Programs as JSON. Hosts choose its names and paths, and
