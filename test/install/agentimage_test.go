@@ -26,6 +26,7 @@ chmod +x bin/systemctl
 for version in v1 v2; do
 	mkdir -p $version/usr/bin $version/etc/keylime
 	echo $version | tee $version/usr/bin/keylime_agent $version/etc/keylime/agent.conf $version/only-$version
+	chmod +x $version/usr/bin/keylime_agent
 	tar -C $version -cf $version.tar .
 done
 touch manifest.json

@@ -61,6 +61,9 @@ omen-setup keylime-agent --tag v1 node1
 			if output, _ := run("cat /opt/keylime-agent/usr/bin/keylime_agent /etc/keylime/agent.conf"); output != tc.want {
 				t.Errorf("the program and its settings are %q, want %q", output, tc.want)
 			}
+			if output, ok := run(`echo v1 | sha256sum | sed 's|-|/usr/bin/keylime_agent|' | grep -Fxf - /var/lib/omen-checksums/keylime-agent_v1_*`); !ok {
+				t.Errorf("the first image's checksums are not saved: %s", output)
+			}
 		})
 	}
 }

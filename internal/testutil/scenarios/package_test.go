@@ -68,4 +68,10 @@ func TestPackageIsAllowedBeforeHostGetsIt(t *testing.T) {
 	if output := run(exitDrift, "omen plan"); strings.Contains(output, "runtime-policy add") {
 		t.Errorf("the plan warns about a hook that the policy lists:\n%s", output)
 	}
+
+	t.Log("a host that gets attest_programs later needs no package file")
+	run(0, `rm agent.deb; sed -i '/^alarm.command/d; s/^attest *= "base".*/attest = true\nattest_programs = true/' fleet.toml`)
+	run(exitDrift, "omen plan", "allow the package of omen-agent ", `in runtime policy "omen-local"`)
+	run(0, "omen apply --yes", "added the package of omen-agent ")
+	run(0, "omen runtime-policy export policies; cat policies/omen-local.json", `"deb:omen-agent:`, `"/usr/bin/omen-agent"`)
 }
