@@ -143,6 +143,7 @@ func TestHostKeepsItsPolicyUntilOwnIsAssigned(t *testing.T) {
 		"old-policy poll absent poll reset":   "old",
 		"policy":                              "", // only the additions, which would fail the host
 		"policy new-host":                     "",
+		"kept-policy replace-policy":          "kept",
 		"old-policy poll given-up poll reset": "old",
 	} {
 		t.Run(steps, func(t *testing.T) {
@@ -260,14 +261,16 @@ func TestAssignmentSurvivesLostReport(t *testing.T) {
 	f.apply("poll passes then-read-only poll restart openbao-writable")
 	f.checkAgentPolicy(f.ownPolicy())
 	f.machine.IMALog = imaLog()
-	f.apply("new-settings")
 	f.settle()
 	f.checkAssigned()
 }
 
 func TestOwnPolicyClearsNoFailure(t *testing.T) {
 	for _, failure := range []string{"violation", "bad-log"} {
-		for _, f := range []*testFleet{newProgramsFleet(t), newCheckedFleet(t)} {
+		unassigned := newProgramsFleet(t)
+		unassigned.poll()
+		unassigned.Changes = nil
+		for _, f := range []*testFleet{newProgramsFleet(t), unassigned, newCheckedFleet(t)} {
 			f.apply(failure)
 			f.send(packagelist.List{Installed: packages("ls=1", "sh=2"), Ready: true})
 			f.settle()
