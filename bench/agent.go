@@ -69,6 +69,8 @@ func runInTestNetwork(ctx context.Context, b *bench, subcommand string) (map[str
 const (
 	keylimeSubcommand     = "keylime"
 	keylimePullSubcommand = "keylime-pull"
+
+	programsSubcommand = "programs" // with pull agents and attest_programs
 )
 
 // A networkBenchmark is a measurement that runs inside a test network after some setup steps.
@@ -92,6 +94,9 @@ var networkBenchmarks = map[string]*networkBenchmark{
 	keylimePullSubcommand: newPollingBenchmark(1000, polling.Pull),
 
 	keylimeAuditSubcommand: {scenarios.FleetSteps()[:2], measurePollAuditLog},
+	programsSubcommand: {scenarios.FleetSteps()[:2], func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
+		return polling.MeasurePrograms(ctx, s.Network, defaultFleetSize)
+	}},
 }
 
 // newAgentBenchmark returns the agent benchmark. It samples the agent's memory after the given

@@ -68,6 +68,7 @@ var groups = []group{
 	{name: "keylime-pull", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
 		return runInTestNetwork(ctx, b, keylimePullSubcommand)
 	}},
+	{name: "programs", fullOnly: true, measure: measurePrograms},
 	{name: "firsthour", measure: measureFirstHour},
 	{name: "cost", fullOnly: true, measure: measureCost},
 	{name: "daily", fullOnly: true, measure: measureDaily},

@@ -292,6 +292,20 @@ var defaultSections = []section{
 		},
 	},
 	{
+		"Checking hosts' programs",
+		"The same fleet of 1,000 pull agents, with attest_programs. Each host has 400 packages and 4,000 digests. The verifier requests no quotes.\n\n" +
+			"The quiet requests are those of omen-agent on the tenant's host, in 30 polls after a restart. " +
+			"An update starts in the poll that sees the hosts' new lists, and ends with the last store. The new package is already in the cache, and omen-agent goes on polling. " +
+			"It is compared with storing policies of the same size, four at a time.\n\n" +
+			"The last four rows use the real apt and signed local repositories, without OpenBao or Keylime.",
+		append([]namedMetric{
+			{"programs_quiet_requests_over_plain", atMost(1.1, "requests to OpenBao and the verifier in a quiet fleet, with the setting ÷ without")},
+			{"programs_update_100_over_store", atMost(2, "seconds to update 100 hosts' policies ÷ seconds in which the verifier stores them")},
+			{"programs_update_1000_over_store", atMost(2, "the same for 1,000 hosts")},
+			{"unattended_upgrade_list_writes", atMost(1, "writes of a host's package list, when apt is called as in one run of unattended-upgrades")},
+		}, packageCacheMetrics...),
+	},
+	{
 		"The first hour",
 		"The commands of the guides for nginx and for adding hosts, typed on fresh machines with a real systemd, nginx and software TPMs: from an OpenBao that runs to certificates that nginx serves on two hosts. Installing the packages counts.",
 		[]namedMetric{

@@ -64,22 +64,34 @@ func (c *controller) nextPoll(ctx context.Context) (poll, error) {
 	return polls[c.pollsReturned-1], nil
 }
 
-func (c *controller) loggedPolls() ([]poll, error) {
-	const message = "polled Keylime"
-	log, err := c.host.ReadFile(testnet.DaemonLog)
+func (c *controller) loggedPolls() ([]poll, error) { return readLog[poll](c.host, "polled Keylime") }
+
+// A record is any line of the controller's log.
+type record struct {
+	Time time.Time `json:"time"`
+	Host string    `json:"host"`
+}
+
+func (c *controller) records(message string) ([]record, error) {
+	return readLog[record](c.host, message)
+}
+
+// readLog decodes the complete lines of the controller's log that have the given message.
+func readLog[T any](h *testnet.Host, message string) ([]T, error) {
+	log, err := h.ReadFile(testnet.DaemonLog)
 	if err != nil {
 		return nil, err
 	}
-	var polls []poll
+	var records []T
 	for line := range bytes.Lines(log) {
-		if !bytes.Contains(line, []byte(message)) {
+		if !bytes.Contains(line, []byte(`"msg":"`+message+`"`)) || !bytes.HasSuffix(line, []byte("\n")) {
 			continue
 		}
-		var p poll
-		if err := json.Unmarshal(line, &p); err != nil {
+		var r T
+		if err := json.Unmarshal(line, &r); err != nil {
 			return nil, err
 		}
-		polls = append(polls, p)
+		records = append(records, r)
 	}
-	return polls, nil
+	return records, nil
 }

@@ -82,6 +82,9 @@ func (a *pullAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		results = map[string]string{"quote": quote, "pubkey": payloadKey, "hash_alg": "sha256", "enc_alg": "ecc", "sign_alg": "ecdsa"}
 	}
+	if r.URL.Query().Get("mask") == "0x400" { // only the controller asks for this log
+		results["ima_measurement_list"] = packagedIMALog()
+	}
 	_ = json.NewEncoder(w).Encode(map[string]any{"code": http.StatusOK, "results": results}) // the client notices a failure
 }
 
