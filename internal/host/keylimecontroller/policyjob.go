@@ -70,7 +70,7 @@ func (r *jobResult) retryDelay(waited, pollInterval time.Duration) time.Duration
 	switch {
 	case r.isPending:
 		return min(delay, maxPendingDelay)
-	case r.answer.Stage == keylimestate.StageChecked && r.answer.Detail == "": // only refusals remain
+	case r.answer.Stage == keylimestate.StageChecked && r.answer.Detail == "": // only incoming packages are refused
 		return max(delay, pollInterval)
 	}
 	return max(min(delay, maxRecheckDelay), pollInterval)
@@ -351,6 +351,9 @@ func (r *jobRun) update(ctx context.Context) error {
 	if answer.Assigned && isClean {
 		answer.Stage = keylimestate.StageChecked
 	}
+	if answer.Stage == keylimestate.StageChecked && len(onHost) > 0 {
+		answer.Detail = fmt.Sprintf("the host has the package %s, which %s", onHost[0].Package, onHost[0].Reason.Describe())
+	}
 	isHeldBack := answer.Assigned && answer.Stage != keylimestate.StageChecked
 	if !isHeldBack {
 		if err := r.store(ctx, policy); err != nil {
@@ -385,7 +388,7 @@ func (r *jobRun) updateAdditions(ctx context.Context) error {
 	r.result.answer = answer
 	if r.builder.pending > 0 {
 		r.result.isPending = true
-		r.result.answer.Detail = "the tenant's host is downloading packages"
+		r.result.answer.Detail = keylimestate.DownloadingDetail
 	}
 	return r.downloadErr
 }

@@ -234,6 +234,21 @@ func TestRefusalsOfIncomingPackagesComeFirst(t *testing.T) {
 	f.checkAllows("ls=1", "sh=1")
 }
 
+func TestOnlyRefusalOfInstalledPackageIsProblem(t *testing.T) {
+	f := newCheckedFleet(t)
+	f.results["zip=1"] = unknown
+	f.send(packagelist.List{Installed: packages("ls=1"), Incoming: incoming("zip=1")})
+	f.settle()
+	if detail := f.web().Programs.Detail; detail != "" {
+		t.Errorf("detail %q", detail)
+	}
+	f.send(packagelist.List{Installed: packages("ls=1", "zip=1")})
+	f.settle()
+	if detail := f.web().Programs.Detail; !strings.Contains(detail, "the host has the package zip amd64 1, which is in no signed") {
+		t.Errorf("detail %q", detail)
+	}
+}
+
 func TestAssignedHostNeverFallsBack(t *testing.T) {
 	for _, steps := range []string{
 		"restart new-settings",
