@@ -155,7 +155,7 @@ type testHost struct {
 func newHost(t *testing.T, stage keylimestate.Stage) *testHost {
 	t.Helper()
 	h := &testHost{Root: dpkgtest.NewRoot(t, t.TempDir()), t: t, server: &fakeServer{stage: stage}}
-	h.limits = timeouts{answer: time.Minute, outage: 10 * time.Millisecond, unchecked: time.Minute, poll: time.Millisecond}
+	h.limits = timeouts{answer: time.Minute, otherFiles: time.Minute, outage: 10 * time.Millisecond, unchecked: time.Minute, poll: time.Millisecond}
 	h.gate = &Gate{System: dpkg.System{Root: h.Dir}, Server: h.server, Log: slog.New(slog.NewTextHandler(&h.log, nil))}
 	h.mu.Lock()
 	h.installHooks()

@@ -25,16 +25,18 @@ const Hint = `see "If apt refuses a package" in the manual (keylime.md). With OM
 
 // timeouts are the limits of one call of the hook.
 type timeouts struct {
-	answer    time.Duration // for the whole call
-	outage    time.Duration // for consecutive failures, as during a restart of OpenBao or a renewal that holds the TPM
-	unchecked time.Duration // for OpenBao's first response, on a host whose programs were not checked so far
-	poll      time.Duration // between two requests
+	answer     time.Duration // for the whole call
+	otherFiles time.Duration // for the answer to a list that also has files which this call does not need
+	outage     time.Duration // for consecutive failures, as during a restart of OpenBao or a renewal that holds the TPM
+	unchecked  time.Duration // for OpenBao's first response, on a host whose programs were not checked so far
+	poll       time.Duration // between two requests
 }
 
 // Allow returns nil once the package files at paths may be installed. Otherwise it raises an alarm, and
 // returns the reason.
 func (g *Gate) Allow(ctx context.Context, paths []string) error {
-	return g.allow(ctx, paths, timeouts{answer: 10 * time.Minute, outage: 2 * time.Minute, unchecked: 30 * time.Second, poll: 3 * time.Second})
+	limits := timeouts{answer: 10 * time.Minute, otherFiles: 5 * time.Minute, outage: 2 * time.Minute, unchecked: 30 * time.Second, poll: 3 * time.Second}
+	return g.allow(ctx, paths, limits)
 }
 
 func (g *Gate) allow(ctx context.Context, paths []string, limits timeouts) error {
@@ -133,7 +135,11 @@ func (q *request) readStored(ctx context.Context) error {
 // may be gone.
 func (q *request) ask(ctx context.Context, list packagelist.List) error {
 	if covers(q.current.list, list) {
-		if err := q.awaitAnswer(ctx); err != nil {
+		err := q.awaitAnswer(ctx)
+		if isCrowded(err) {
+			return q.askOnlyFor(ctx, list)
+		}
+		if err != nil {
 			return err
 		}
 		if q.verdict() == nil {
@@ -142,14 +148,17 @@ func (q *request) ask(ctx context.Context, list packagelist.List) error {
 	}
 	ahead := list
 	ahead.Incoming = slices.Concat(q.files, q.System.Downloaded(ctx, list.Installed, time.Now()))
-	if fits(ahead) && !covers(list, ahead) {
-		if err := q.submit(ctx, ahead); err != nil {
-			return err
-		}
-		if err := q.verdict(); !errors.As(err, new(crowdedError)) {
+	hasOtherFiles := !isSubset(ahead.Incoming, q.files)
+	if hasOtherFiles && fits(ahead) {
+		if err := q.submit(ctx, ahead); !isCrowded(err) {
 			return err
 		}
 	}
+	return q.askOnlyFor(ctx, list)
+}
+
+// askOnlyFor leaves out the other files in apt's cache.
+func (q *request) askOnlyFor(ctx context.Context, list packagelist.List) error {
 	if !fits(list) {
 		list = withoutReplaced(list)
 	}
@@ -157,22 +166,29 @@ func (q *request) ask(ctx context.Context, list packagelist.List) error {
 		return fmt.Errorf("the list of packages would exceed %d lines or %d KiB; install fewer packages at a time, or purge unused ones",
 			packagelist.MaxLines, packagelist.MaxSize>>10)
 	}
-	if err := q.submit(ctx, list); err != nil {
+	return q.submit(ctx, list)
+}
+
+// submit stores a list, and returns the verdict on it.
+func (q *request) submit(ctx context.Context, list packagelist.List) error {
+	if err := q.update(ctx, func() (stored, error) { return q.write(ctx, q.record, list) }); err != nil {
+		return err
+	}
+	if err := q.awaitAnswer(ctx); err != nil {
 		return err
 	}
 	return q.verdict()
 }
 
-func (q *request) submit(ctx context.Context, list packagelist.List) error {
-	if err := q.update(ctx, func() (stored, error) { return q.write(ctx, q.record, list) }); err != nil {
-		return err
-	}
-	return q.awaitAnswer(ctx)
-}
-
-// awaitAnswer waits until the controller has answered the stored list.
+// awaitAnswer waits until the controller has answered the stored list. One undecided file holds back that
+// answer, so it waits less for a list with other files than the request's.
 func (q *request) awaitAnswer(ctx context.Context) error {
+	hasOtherFiles := !isSubset(q.current.list.Incoming, q.files)
+	start := time.Now()
 	for q.current.answer() == nil {
+		if hasOtherFiles && time.Since(start) > q.limits.otherFiles {
+			return crowdedError{errors.New("the tenant's host has not answered for the files in apt's cache")}
+		}
 		q.announce(fmt.Sprintf("waiting up to %g minutes for Keylime's verifier to allow %s", q.limits.answer.Minutes(), q.subject()), q.detail())
 		if !sleep.For(ctx, q.limits.poll) {
 			break
@@ -253,8 +269,10 @@ func (q *request) detail() string {
 	return termsafe.Line(q.current.Answer.Detail)
 }
 
-// A crowdedError is a refusal that a list with fewer incoming packages may not get.
+// A crowdedError is a failure that a list with fewer incoming packages may avoid.
 type crowdedError struct{ error }
+
+func isCrowded(err error) bool { return errors.As(err, new(crowdedError)) }
 
 // verdict applies the answer to the stored list, and records what that answer allows.
 func (q *request) verdict() error {

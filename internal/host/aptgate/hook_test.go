@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/bao"
+	"funlab.casa/omen/internal/host/dpkg"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/packagelist"
 	"funlab.casa/omen/internal/testutil/dpkgtest"
@@ -279,5 +280,23 @@ func TestLimitsDoNotBlockApt(t *testing.T) {
 			tc.prepare(h)
 			wantContains(t, h.allow(dpkgtest.Build(t, tc.install, "2")), tc.want)
 		})
+	}
+}
+
+// While one of its sources is down, the tenant's host can neither allow nor refuse a package that it does not know.
+func TestUndecidedFileInCacheDoesNotBlockApt(t *testing.T) {
+	for _, isListStored := range []bool{false, true} {
+		h := newHost(t, checked)
+		h.limits.otherFiles = time.Millisecond
+		h.limits.answer = 20 * time.Second
+		h.fillCache(1)
+		file := dpkgtest.Build(t, "tool", "1")
+		h.server.before = func() { h.server.isSilent = len(h.server.list().Incoming) > 1 }
+		if isListStored { // by a call that the user has interrupted
+			incoming := append(h.gate.System.Downloaded(t.Context(), nil, time.Now()), must.Get(dpkg.Describe(t.Context(), file))(t))
+			must.Get(h.gate.write(t.Context(), loadRecord(h.Dir), packagelist.List{Incoming: incoming}))(t)
+		}
+		must.OK(t, h.allow(file))
+		h.wantWrites(2)
 	}
 }
