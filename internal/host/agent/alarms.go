@@ -44,7 +44,7 @@ const (
 	AlarmQuarantine     AlarmKind = "quarantine"      // a host has violated its Keylime policy
 	AlarmLoginKey       AlarmKind = "login-key"       // the host has no login key
 	AlarmRestriction    AlarmKind = "restriction"     // OpenBao restricts a host because Keylime does not attest it
-	AlarmPackages       AlarmKind = "packages"        // the last installation of packages was refused
+	AlarmPackages       AlarmKind = "packages"        // the last installation of packages was refused, or their list cannot be sent
 	AlarmVerifier       AlarmKind = "verifier"        // Keylime's verifier does not report attestation results
 	AlarmDuplicateAgent AlarmKind = "duplicate-agent" // a host's TPM has registered a second Keylime agent
 )

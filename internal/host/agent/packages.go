@@ -53,6 +53,8 @@ func (a *Agent) raisePackagesAlarm(s *State) {
 	}
 	if reason := aptgate.LastRefusal(a.root(), s.Time); reason != "" {
 		s.raise(AlarmPackages, alarm.Warning, "", "the last installation of packages was refused: "+reason+"; "+aptgate.Hint)
+	} else if reason := aptgate.SendFailure(a.root()); reason != "" {
+		s.raise(AlarmPackages, alarm.Warning, "", "the host's runtime policy cannot follow its packages, because omen-agent cannot send their list: "+reason)
 	}
 }
 

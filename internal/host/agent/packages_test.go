@@ -107,3 +107,15 @@ func TestRefusedInstallationIsReportedUntilSettingEnds(t *testing.T) {
 		}
 	}
 }
+
+func TestUnsentListIsReported(t *testing.T) {
+	f, server := newAptHost(t)
+	server.programs = keylimestate.NoList
+	dir := filepath.Join(f.root(), "var/lib/omen-agent/state/packages")
+	must.OK(t, os.MkdirAll(dir, 0o700))
+	writePrivateFile(t, dir+"/send-failure", "the list is too long")
+	r := must.Get(f.Report(t.Context()))(t)
+	if _, isReported := r.Alarm(string(AlarmPackages)); !isReported {
+		t.Errorf("the report has %+v", r.Alarms)
+	}
+}

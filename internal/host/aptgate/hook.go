@@ -70,7 +70,7 @@ func (g *Gate) conclude(r *record, err error) error {
 		g.Log.Warn("installing without an answer from OpenBao, because this host's programs are not checked yet", "error", err)
 		return nil
 	}
-	r.Refused = refusal{Time: time.Now(), Reason: termsafe.ShortLine(err.Error(), 1000)}
+	r.Refused = refusal{Time: time.Now(), Reason: termsafe.ShortLine(err.Error(), maxReasonLength)}
 	// The cause is not wrapped, because its own hint would replace this one.
 	return errhint.Errorf(Hint, "the installation is refused: %s", err.Error())
 }

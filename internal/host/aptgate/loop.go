@@ -52,6 +52,8 @@ type Loop struct {
 	stage     keylimestate.Stage
 	lastError string
 	scan      scan
+
+	failingSince time.Time // zero after a success
 }
 
 // scan is the result of a search for stray programs.
@@ -119,6 +121,9 @@ func (l *Loop) step(ctx context.Context, now time.Time) {
 		l.since = now
 	}
 	l.stamp = stamp
+	if saveErr := l.trackFailure(err, now); saveErr != nil {
+		l.gate.Log.Warn("cannot save the state", "error", saveErr)
+	}
 	if err != nil {
 		l.scheduleRetry(err, now)
 		return

@@ -4,6 +4,7 @@ package aptgate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -215,5 +216,30 @@ func TestSampleStraysPrefersEtcAndSpreads(t *testing.T) {
 	want := []string{"/etc/cron.daily/a", "/etc/cron.daily/b", "/opt/app/0", "/usr/local/bin/tool"}
 	if !hasMore || len(sample) != packagelist.MaxStrays || !slices.Equal(sample[:4], want) {
 		t.Errorf("got %d paths, starting with %q; more: %v", len(sample), sample[:4], hasMore)
+	}
+}
+
+func TestLastingFailureToSendListIsReported(t *testing.T) {
+	for want, err := range map[string]error{
+		"the list is too long": FinalError{errors.New("the list is too long")},
+		"":                     errSealed, // an outage has its own alarm
+	} {
+		h := newHost(t, checked)
+		wantFailure := func(want string) {
+			t.Helper()
+			if got := SendFailure(h.Dir); got != want {
+				t.Errorf("got the failure %q, want %q", got, want)
+			}
+		}
+		for _, end := range []error{nil, ErrExempt} {
+			h.server.err = err
+			h.restartDaemon()
+			wantFailure("")
+			h.after(maxSyncInterval)
+			wantFailure(want)
+			h.server.err = end
+			h.restartDaemon()
+			wantFailure("")
+		}
 	}
 }

@@ -24,6 +24,8 @@ const (
 	allowanceLifetime = time.Hour
 	// refusalLifetime outlasts the interval of apt's daily job, which renews the alarm if its cause remains.
 	refusalLifetime = 36 * time.Hour
+
+	maxReasonLength = 1000
 )
 
 // record is what the hook must know without OpenBao.
@@ -62,7 +64,7 @@ func isWithin(t time.Time, period time.Duration) bool {
 
 // loadRecord returns the record of the host below root. If that is damaged, the host may be checked.
 func loadRecord(root string) *record {
-	path := filepath.Join("/", root, stateDir, recordName)
+	path := statePath(root, recordName)
 	r := new(record)
 	err := statedir.ReadJSON(path, r)
 	r.path = path
