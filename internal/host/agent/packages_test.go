@@ -119,3 +119,17 @@ func TestUnsentListIsReported(t *testing.T) {
 		t.Errorf("the report has %+v", r.Alarms)
 	}
 }
+
+func TestAptNeedsNoAnswerWhenSettingReturns(t *testing.T) {
+	f, server := newAptHost(t)
+	dir := filepath.Join(f.root(), "var/lib/omen-agent/state/packages")
+	must.OK(t, os.MkdirAll(dir, 0o700))
+	writePrivateFile(t, dir+"/record.json", `{"may_be_checked": true}`)
+	for i, programs := range []string{keylimestate.NoList, "", keylimestate.NoList} {
+		server.programs = programs
+		must.OK(t, f.CheckIn(t.Context()))
+		if got := aptgate.MayBeChecked(f.root()); got != (i == 0) {
+			t.Errorf("after login %d, apt needs an answer: %t", i+1, got)
+		}
+	}
+}

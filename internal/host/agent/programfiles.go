@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/host/aptgate"
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/programfiles"
 	"funlab.casa/omen/internal/host/step"
@@ -58,6 +59,11 @@ func (a *Agent) syncProgramFiles(isWanted bool) {
 	previous := a.loadState().programsRecord
 	if record.AttestsPrograms != previous.AttestsPrograms {
 		a.log.Info("the host's attest_programs has changed", "attest_programs", isWanted)
+	}
+	if previous.AttestsPrograms && !isWanted {
+		if err := aptgate.Reset(a.root()); err != nil {
+			a.log.Warn("cannot delete the state of apt's hook", "error", err)
+		}
 	}
 	if record != previous {
 		a.saveCheckInNews(func(saved *stateFile) { saved.programsRecord = record })

@@ -5,6 +5,7 @@ package aptgate
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -112,3 +113,11 @@ func LastRefusal(root string, now time.Time) string {
 
 // MayBeChecked reports whether the host below root has its policy, or is about to get it.
 func MayBeChecked(root string) bool { return loadRecord(root).MayBeChecked }
+
+// Reset deletes what the host below root has recorded, because its setting has ended. If the setting returns,
+// apt again needs no answer until the assignment.
+func Reset(root string) error {
+	recordErr := safefs.IgnoreNotExist(os.Remove(statePath(root, recordName)))
+	failureErr := safefs.IgnoreNotExist(os.Remove(statePath(root, failureName)))
+	return errors.Join(recordErr, failureErr)
+}
