@@ -179,8 +179,8 @@ func (m *machine) addKeylime() {
 	}
 	m.write("/etc/keylime/verifier.conf.d/10-site.conf", "[verifier]\nquote_interval = 30\n", 0o640)
 	m.sql("/var/lib/keylime/reg_data.sqlite", "CREATE TABLE registrarmain (agent_id); INSERT INTO registrarmain VALUES ('registered-agent')")
-	m.sql(verifierFile, `CREATE TABLE verifiermain (boottime, next_ima_ml_entry, pcr10, last_event_id);
-		INSERT INTO verifiermain VALUES (1700000000, 120, x'01', 'ima.validation.ima-ng.not_in_allowlist')`)
+	m.sql(verifierFile, `CREATE TABLE verifiermain (boottime, next_ima_ml_entry, pcr10, last_event_id, operational_state, meta_data);
+		INSERT INTO verifiermain VALUES (1700000000, 120, x'01', 'ima.validation.ima-ng.not_in_allowlist', 9, '{}')`)
 }
 
 // job returns the next night's job of a machine of the site, which writes to dir.

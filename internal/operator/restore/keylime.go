@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
 // savedDataDir gets the databases of Keylime servers that omen-setup cannot install.
@@ -16,6 +17,12 @@ const savedDataDir = "/var/lib/keylime-from-backup"
 // restartIMALogs makes the verifier ask each host for its whole IMA log. It would otherwise continue at the
 // backup's position, in the log of a boot that may have ended. Recorded failures are in other columns.
 const restartIMALogs = "UPDATE verifiermain SET boottime = 0, next_ima_ml_entry = 0, pcr10 = NULL"
+
+// pauseHostPolicies marks each healthy host with attest_programs as one that the verifier has given up on. Its
+// saved policy lacks the packages that it has installed since. The controller updates the policy, and only then
+// adds the Keylime agent again. The numbers are Keylime's state FAILED, and those in which it resumes polling.
+const pauseHostPolicies = `UPDATE verifiermain SET operational_state = 7, last_event_id = 'internal.verifier.not_reachable'
+	WHERE operational_state IN (1, 3, 4, 5, 6) AND last_event_id IS NULL AND meta_data LIKE '%"` + keylimestate.HostPolicyPrefix + `%'`
 
 // PlaceKeylime restores the settings and databases of Keylime's servers, which must be stopped. It does nothing
 // the second time.
@@ -55,5 +62,5 @@ func placeDatabases(ctx context.Context, m backup.Machine, dir string) error {
 	if _, err := os.Stat(verifier); os.IsNotExist(err) {
 		return nil
 	}
-	return backup.RunSQL(ctx, verifier, restartIMALogs)
+	return backup.RunSQL(ctx, verifier, restartIMALogs+";"+pauseHostPolicies)
 }

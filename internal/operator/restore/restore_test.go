@@ -102,7 +102,7 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 		}
 	}
 	restored := savedDataDir + "/" + backup.VerifierDatabase
-	if got, want := m.sql(restored, "SELECT * FROM verifiermain"), "0|0||ima.validation.ima-ng.not_in_allowlist"; got != want {
+	if got, want := m.sql(restored, "SELECT * FROM verifiermain"), "0|0||ima.validation.ima-ng.not_in_allowlist|9|{}"; got != want {
 		t.Errorf("the verifier's record is %q, want %q", got, want)
 	}
 	m.sql(restored, "UPDATE verifiermain SET last_event_id = 'newer'")
