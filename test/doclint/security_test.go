@@ -18,7 +18,7 @@ var testNamePattern = regexp.MustCompile("`([a-z0-9/-]+)\\.((?:Test|Fuzz)\\w+)`"
 // test, and that those tests exist.
 func TestThreatModelTestsExist(t *testing.T) {
 	text := readFile(t, "test/attacks.md")
-	for _, heading := range []string{"### At the auth method", "### At the CA", "### On the host"} {
+	for _, heading := range []string{"### At the auth method", "### At the CA", "### On the host", "### With attest_programs"} {
 		table := tableRows(findSection(t, text, heading))
 		if len(table) < 3 {
 			t.Fatalf("%s: no table", heading)
