@@ -20,17 +20,36 @@ type pendingReport struct {
 	createdAt time.Time
 }
 
-// queueReport builds a report from s and stores it for the next check-in. It does nothing while
-// services are starting or reloading, because every host would otherwise send two needless reports
-// after a power failure.
+// queueReport builds a report from s and stores it for the next check-in. While services are starting or
+// reloading, it reports only a new state of attest_programs, because every host would otherwise send two
+// needless reports after a power failure.
 func (a *Agent) queueReport(s *State) {
-	if a.Version == "" || s.RecheckSoon {
+	if a.Version == "" {
 		return
 	}
-	r := a.buildReport(s)
 	last := s.saved.Reported
+	var r *report.Report
+	if s.RecheckSoon {
+		r = withNewProgramsState(last.Report, s.programs)
+	} else {
+		r = a.buildReport(s)
+	}
+	if r == nil {
+		return
+	}
 	a.pendingReport.Store(&pendingReport{r, s.Time})
 	s.ReportChanged = last.Refused == "" && !reflect.DeepEqual(r, last.Report)
+}
+
+// withNewProgramsState returns a copy of r with the given state, or nil if that state is unknown or no news.
+// The Keylime agent starts late after a boot, and "omen status" must not ask for another reboot meanwhile.
+func withNewProgramsState(r *report.Report, state report.ProgramsState) *report.Report {
+	if r == nil || state == "" || state == r.Programs {
+		return nil
+	}
+	changed := *r
+	changed.Programs = state
+	return &changed
 }
 
 // LastLogin returns when this host last renewed its certificates or read their PKI roles from
