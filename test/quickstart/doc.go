@@ -16,7 +16,8 @@
 // to the attested state in pull and push mode, and follow the migration guide. Run them with "make
 // test-keylime-agent".
 //
-// The tests with the build tag vm follow the Keylime guides on virtual machines with Secure Boot
-// and IMA, through reboots, a power cut and updates. Start at vm_life_test.go, and run them with
-// "make test-vm". An emulated guest needs a free core.
+// The tests with the build tag vm follow the Keylime guides on virtual machines with IMA, through
+// reboots, a power cut and updates. Start at vm_programs_test.go for attest_programs, and at
+// vm_life_test.go for Secure Boot and named policies. Run them with "make test-vm". An emulated
+// guest needs a free core.
 package quickstart

@@ -8,11 +8,15 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
@@ -25,17 +29,20 @@ const (
 	ovmfCode = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd"
 	ovmfVars = "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"
 	tapName  = "guest0"
-	// kvmTimeout limits how long the firmware may take to reach the boot loader if KVM works.
+	// With random addresses, QEMU translates each library again for each process, which then takes four times as long.
+	fastKernelOptions = "norandmaps mitigations=off cryptomgr.notests init_on_alloc=0 audit=0"
+	// kvmTimeout limits how long the guest may take to start its boot if KVM works.
 	kvmTimeout = 20 * time.Second
 	// guestTimeout limits a boot or a shutdown. It only catches a hang.
 	guestTimeout = 10 * time.Minute
 )
 
-// A guest is a QEMU virtual machine that boots through UEFI Secure Boot, shim and GRUB. Its only
-// network is the test's bridge. Its disk, UEFI variables and TPM state survive a power cut.
+// A guest is a QEMU virtual machine. Its only network is the test's bridge. Its disk, UEFI variables
+// and TPM state survive a power cut.
 type guest struct {
 	*debianHost
 	dir         string
+	secureBoot  bool // see guestImage
 	tpmState    *tpmsim.State
 	emulated    bool
 	qemu, swtpm *guestProcess
@@ -45,21 +52,25 @@ type guest struct {
 func (e *keylimeEnv) addGuest(name string, image guestImage) *guest {
 	t := e.t
 	t.Helper()
-	g := &guest{dir: t.TempDir(), tpmState: tpmsim.DeviceState(t, hostNumbers[name])}
+	g := &guest{dir: t.TempDir(), secureBoot: image.secureBoot, tpmState: tpmsim.DeviceState(t, hostNumbers[name])}
 	sshDir := filepath.Join(e.RootDir(), "root/.ssh")
 	g.debianHost = &debianHost{t: t, name: name, sshArgs: []string{
 		"-F", "none", "-i", sshDir + "/id_ed25519", "-o", "UserKnownHostsFile=" + sshDir + "/known_hosts",
-		"-o", "BatchMode=yes", "-o", "IdentityAgent=none", "-o", "ServerAliveInterval=20", "root@" + hostAddress(name),
+		"-o", "BatchMode=yes", "-o", "IdentityAgent=none", "-o", "ServerAliveInterval=20",
+		"-o", "ControlMaster=auto", "-o", "ControlPersist=yes", "-o", "ControlPath=" + g.path("ssh"), "root@" + hostAddress(name),
 	}}
-	writeDisk(t, g.path("disk"), e.imageFile(image, "esp.img"), e.buildImage(name, image))
+	writeDisk(t, g.path("disk"), e.buildImage(name, image))
+	if g.secureBoot {
+		runLocally(t, "dd", "if="+e.imageFile(image, "esp.img"), "of="+g.path("disk"), "bs=1M", "seek=1", "conv=notrunc")
+		runLocally(t, "cp", ovmfVars, g.path("variables"))
+	}
 	e.mustRun("echo " + hostAddress(name) + " $(cat /mnt/image/etc/ssh/ssh_host_ed25519_key.pub) >>.ssh/known_hosts")
-	runLocally(t, "cp", ovmfVars, g.path("variables"))
 	runLocally(t, "ip", "tuntap", "add", tapName, "mode", "tap")
 	runLocally(t, "ip", "link", "set", tapName, "master", bridgeName, "up")
 
 	g.powerOn()
-	if !g.reachesBootLoader() {
-		t.Logf("KVM cannot run this firmware, so the guest is emulated:\n%s", g.log("qemu"))
+	if !g.startsToBoot() {
+		t.Logf("KVM cannot run the guest, so it is emulated:\n%s", g.log("qemu"))
 		g.cutPower()
 		g.emulated = true
 		g.powerOn()
@@ -95,7 +106,10 @@ func (g *guest) powerOn() {
 		_, err := os.Stat(g.path("tpm"))
 		return err
 	})
-	g.qemu = g.start("qemu", "qemu-system-x86_64", g.qemuArgs()...)
+	if !g.secureBoot {
+		g.extractKernel()
+	}
+	g.qemu = g.start("qemu", "qemu-system-x86_64", slices.Concat(g.qemuArgs(), g.bootArgs())...)
 }
 
 func (g *guest) qemuArgs() []string {
@@ -103,26 +117,49 @@ func (g *guest) qemuArgs() []string {
 	if g.emulated {
 		accelerator = []string{"-accel", "tcg", "-cpu", "qemu64,+rdrand"}
 	}
-	return append(accelerator, "-machine", "q35,smm=on", "-m", "1024",
+	return append(accelerator, "-m", "1024",
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "file:"+g.path("console.log"),
-		"-global", "driver=cfi.pflash01,property=secure,value=on", "-global", "ICH9-LPC.disable_s3=1",
-		"-drive", "if=pflash,format=raw,readonly=on,file="+ovmfCode,
-		"-drive", "if=pflash,format=raw,file="+g.path("variables"),
-		"-drive", "if=none,id=disk,format=raw,file="+g.path("disk"), "-device", "nvme,drive=disk,serial=omen,bootindex=0",
+		"-drive", "if=none,id=disk,format=raw,file="+g.path("disk"), "-device", "nvme,drive=disk,serial=omen,bootindex=1",
 		"-chardev", "socket,id=tpm,path="+g.path("tpm"), "-tpmdev", "emulator,id=tpm,chardev=tpm", "-device", "tpm-crb,tpmdev=tpm",
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname="+tapName, "-device", "virtio-net-pci,netdev=lan,romfile=")
 }
 
-// reachesBootLoader reports whether the firmware runs. /dev/kvm may be missing, or may lack the
-// system management mode that Secure Boot needs.
-func (g *guest) reachesBootLoader() bool {
-	started := func() bool { return strings.Contains(g.log("console"), "BdsDxe: starting") }
+func (g *guest) bootArgs() []string {
+	if !g.secureBoot {
+		return []string{
+			"-machine", "q35", "-kernel", g.path("vmlinuz"), "-initrd", g.path("initrd.img"),
+			"-append", "root=UUID=" + rootUUID + " ro " + kernelOptions + " " + fastKernelOptions,
+		}
+	}
+	return []string{
+		"-machine", "q35,smm=on", "-global", "driver=cfi.pflash01,property=secure,value=on", "-global", "ICH9-LPC.disable_s3=1",
+		"-drive", "if=pflash,format=raw,readonly=on,file=" + ovmfCode,
+		"-drive", "if=pflash,format=raw,file=" + g.path("variables"),
+	}
+}
+
+// extractKernel copies the default kernel and its initrd from the stopped guest's disk, in place of a boot loader.
+func (g *guest) extractKernel() {
+	g.t.Helper()
+	runLocally(g.t, "sh", "-ec", `cd "$0"
+for name in vmlinuz initrd.img; do
+	target=$(debugfs -R "stat $name" "$1" | sed -n 's/^Fast link dest: "\(.*\)"/\1/p')
+	debugfs -R "cat $target" "$1" >$name
+	[ -s $name ]
+done`, g.dir, fmt.Sprintf("disk?offset=%d", rootOffset))
+}
+
+// startsToBoot reports whether the guest reaches its boot loader or its initrd. /dev/kvm may be missing,
+// or may lack the system management mode that Secure Boot needs.
+func (g *guest) startsToBoot() bool {
+	marker := regexp.MustCompile("BdsDxe: starting|/dev/nvme0n1p2: clean")
+	started := func() bool { return marker.MatchString(g.log("console")) }
 	deadline := time.Now().Add(kvmTimeout)
-	wait.For(g.t, guestTimeout, "the firmware", func() bool { return started() || g.qemu.hasExited() || time.Now().After(deadline) })
+	wait.For(g.t, guestTimeout, "the start of the boot", func() bool { return started() || g.qemu.hasExited() || time.Now().After(deadline) })
 	return started()
 }
 
-// waitForBoot waits until systemd has finished booting, and checks that Secure Boot is on.
+// waitForBoot waits until systemd has finished booting, and checks Secure Boot.
 func (g *guest) waitForBoot() {
 	g.t.Helper()
 	wait.ForSuccess(g.t, guestTimeout, func(ctx context.Context) error {
@@ -137,7 +174,9 @@ func (g *guest) waitForBoot() {
 		return conn.Close()
 	})
 	g.waitForOutput("systemctl is-system-running --wait", "^(running|degraded)$")
-	g.runAndMatch("0", "dmesg", "secureboot: Secure boot enabled")
+	if g.secureBoot {
+		g.runAndMatch("0", "dmesg", "secureboot: Secure boot enabled")
+	}
 }
 
 // reboot shuts the guest down cleanly, and boots it again.
@@ -165,16 +204,36 @@ func (g *guest) changeDBX() {
 	must.OK(g.t, os.WriteFile(g.path("variables"), bytes.ReplaceAll(variables, placeholder[:], revoked[:]), 0o600))
 }
 
+// takeSnapshot copies the running guest's disk, as a hypervisor does.
+func (g *guest) takeSnapshot() {
+	g.t.Helper()
+	g.mustRun("sync")
+	must.OK(g.t, g.qemu.process.Signal(syscall.SIGSTOP))
+	runLocally(g.t, "cp", "--sparse=always", g.path("disk"), g.path("snapshot"))
+	must.OK(g.t, g.qemu.process.Signal(syscall.SIGCONT))
+}
+
+// restoreSnapshot shuts the guest down, and boots it from the copy of takeSnapshot. The TPM keeps its state.
+func (g *guest) restoreSnapshot() {
+	g.t.Helper()
+	g.shutDown()
+	must.OK(g.t, os.Rename(g.path("snapshot"), g.path("disk")))
+	g.powerOn()
+	g.waitForBoot()
+}
+
 // cutPower kills the machine and its TPM, so that neither can save its state.
 func (g *guest) cutPower() {
 	g.qemu.kill()
 	g.swtpm.kill()
+	must.OK(g.t, os.RemoveAll(g.path("ssh"))) // the shared connection is dead
 }
 
 // A guestProcess is QEMU or swtpm.
 type guestProcess struct {
-	cancel context.CancelFunc
-	exited chan struct{}
+	process *os.Process
+	cancel  context.CancelFunc
+	exited  chan struct{}
 }
 
 func (g *guest) start(logName, program string, args ...string) *guestProcess {
@@ -188,6 +247,7 @@ func (g *guest) start(logName, program string, args ...string) *guestProcess {
 	command.Stdout = log
 	command.Stderr = log
 	must.OK(g.t, command.Start())
+	p.process = command.Process
 	go func() {
 		defer close(p.exited)
 		_ = command.Wait() // fails after kill

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -20,6 +21,8 @@ import (
 
 const (
 	rootUUID = "11111111-2222-4333-8444-555555555555"
+	// rootOffset is the start of the root partition on the disk.
+	rootOffset = 17 << 20
 	// In kernelOptions, no_timer_check disables a test that can fail under emulation, and panic=-1
 	// makes QEMU exit if the kernel panics.
 	kernelOptions = "console=ttyS0 no_timer_check panic=-1 quiet"
@@ -27,17 +30,18 @@ const (
 
 // A guestImage describes the system that a guest is installed with.
 type guestImage struct {
-	release       int               // of Debian, for test/setup/secure-boot-image.sh
+	name string // of its directory in the module's .cache
+	// secureBoot marks an image from test/setup/secure-boot-image.sh, which boots through UEFI, shim and
+	// GRUB, and has a Keylime agent. QEMU loads the kernel of any other image itself, which is faster.
+	secureBoot    bool
 	kernelOptions string            // in addition to the common options
 	files         map[string]string // in addition to guestFiles
 	units         []string          // to enable
+	maskedUnits   []string
 }
 
-// cachePath returns the path of an output of test/setup/secure-boot-image.sh, relative to the
-// module's .cache directory.
-func (i guestImage) cachePath(name string) string {
-	return fmt.Sprintf("debian-%d-secure-boot/%s", i.release, name)
-}
+// cachePath returns the path of one of the image's files, relative to the module's .cache directory.
+func (i guestImage) cachePath(name string) string { return i.name + "/" + name }
 
 // mirrorSource is the apt source for the repository of serveUpdates.
 const mirrorSource = "deb http://bao.example.test/updates ./\n"
@@ -68,7 +72,7 @@ func guestFiles(name, extraOptions string) map[string]string {
 }
 
 // buildImage creates the guest's root file system at /mnt/image on the server, where the manual
-// expects the trusted image. It has a Keylime agent, but nothing from Omen and no IMA policy.
+// expects the trusted image. It has nothing from Omen, and no IMA policy.
 func (e *keylimeEnv) buildImage(name string, image guestImage) debian.Root {
 	t := e.t
 	t.Helper()
@@ -80,11 +84,14 @@ func (e *keylimeEnv) buildImage(name string, image guestImage) debian.Root {
 		must.OK(t, root.WriteFile(path, content))
 	}
 	must.OK(t, root.WriteFile("/root/.ssh/authorized_keys", e.sshKey))
-	runLocally(t, "cp", e.imageFile(image, "updates/key.gpg"), string(root)+"/etc/apt/trusted.gpg.d/mirror.gpg")
-	installKeylimeAgent(t, e.tools, root)
+	if image.secureBoot {
+		runLocally(t, "cp", e.imageFile(image, "updates/key.gpg"), string(root)+"/etc/apt/trusted.gpg.d/mirror.gpg")
+		installKeylimeAgent(t, e.tools, root)
+	}
 	must.OK(t, root.Chroot(t.Context(), "sh", "-ec", `systemd-sysusers
+chmod 644 /etc/hostname /etc/resolv.conf # mmdebstrap can leave them executable
 systemctl enable systemd-networkd.service `+strings.Join(image.units, " ")+`
-systemctl mask serial-getty@ttyS0.service getty@tty1.service getty-static.service`))
+systemctl mask serial-getty@ttyS0.service getty@tty1.service getty-static.service `+strings.Join(image.maskedUnits, " ")))
 	return root
 }
 
@@ -112,13 +119,12 @@ func installKeylimeAgent(t *testing.T, tools testnet.Tools, root debian.Root) {
 	must.OK(t, os.Chmod(string(root)+program, 0o755))
 }
 
-// writeDisk creates a disk with a GPT, the EFI system partition in the file esp, and a copy of root.
-func writeDisk(t *testing.T, disk, esp string, root debian.Root) {
+// writeDisk creates a disk with a GPT, room for an EFI system partition, and a copy of root.
+func writeDisk(t *testing.T, disk string, root debian.Root) {
 	t.Helper()
 	runLocally(t, "sh", "-ec", `truncate --size=2100M "$1"
 printf 'label: gpt\nstart=1M,size=16M,type=U\nstart=17M,size=2048M,type=L\n' | sfdisk --quiet --no-tell-kernel "$1"
-dd if="$2" of="$1" bs=1M seek=1 conv=notrunc
-mke2fs -q -F -t ext4 -U "$4" -E offset=$((17 << 20)) -d "$3" "$1" 2048M`, "sh", disk, esp, string(root), rootUUID)
+mke2fs -q -F -t ext4 -U "$3" -E offset="$4" -d "$2" "$1" 2048M`, "sh", disk, string(root), rootUUID, strconv.Itoa(rootOffset))
 }
 
 // serveUpdates publishes the guest's updates from /srv/updates on the server.

@@ -17,7 +17,7 @@ import (
 // events. It must be refused for an edited command line, and quarantined for running an unknown
 // program. Each step builds on the steps before it.
 func TestMachineLife(t *testing.T) {
-	s := newSite(t, guestImage{release: 12, files: map[string]string{"/etc/apt/sources.list": mirrorSource}})
+	s := newSite(t, guestImage{name: "debian-12-secure-boot", secureBoot: true, files: map[string]string{"/etc/apt/sources.list": mirrorSource}})
 	s.useOlderAgentPackage()
 	s.stayAttested([]siteStep{
 		{"the setup", s.setUp},

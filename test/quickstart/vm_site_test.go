@@ -28,14 +28,15 @@ const (
 // A site is a server with OpenBao and Keylime, and the guest that it attests.
 type site struct {
 	*keylimeEnv
-	guest *guest
-	uuid  string // of the guest's Keylime agent
+	guest  *guest
+	uuid   string // of the guest's Keylime agent
+	policy string // matches what "omen host" prints about the guest's runtime policy
 }
 
 // newSite boots a server and a guest, neither of which has omen-agent yet.
 func newSite(t *testing.T, image guestImage) *site {
 	t.Helper()
-	s := &site{keylimeEnv: newKeylimeEnvFromImage(t, "debian-tenant.tar")}
+	s := &site{keylimeEnv: newKeylimeEnvFromImage(t, "debian-tenant.tar"), policy: `policy "base"`}
 	s.WriteFile("/etc/systemd/system/network.service", fmt.Sprintf(networkUnit, hostAddress(s.name)))
 	s.mustRun("systemctl enable network.service openbao.service")
 	s.serveUpdates(image)
@@ -85,14 +86,14 @@ func (s *site) follow(path string, sections ...string) {
 }
 
 // wantAttested checks that the verifier accepts new quotes, and that Omen agrees. A host that is
-// active has never been quarantined, because the test never enables a host.
+// active has not been quarantined since the test last enabled it.
 func (s *site) wantAttested() {
 	s.t.Helper()
 	s.wantNoViolation() // fails sooner than the next line, and names the file
 	s.waitForAttestations(s.uuid)
 	s.waitForKeylimeState(s.node(), "attested")
 	s.wantNoViolation()
-	s.runAndMatch("0", "omen host node1", `^state +active`, `policy "base"`)
+	s.runAndMatch("0", "omen host node1", `^state +active`, s.policy)
 }
 
 // loggedViolations returns the verifier's log lines about files that the policy does not allow.
@@ -110,15 +111,20 @@ func (s *site) wantNoViolation() {
 
 // withoutReset wraps a step during which the Keylime agent must not be added to the verifier again.
 func (s *site) withoutReset(step func()) func() {
-	const countAdditions = "journalctl --output=cat --unit=keylime_verifier | grep -c 'response for adding agent'"
 	return func() {
-		before := s.mustRun(countAdditions)
+		before := s.countAdditions()
 		step()
 		s.wantAttested()
-		if after := s.mustRun(countAdditions); after != before {
+		if after := s.countAdditions(); after != before {
 			s.t.Fatalf("attestation was reset: the agent had been added %s times, and now %s times", before, after)
 		}
 	}
+}
+
+// countAdditions returns how often the guest's Keylime agent has been added to the verifier.
+func (s *site) countAdditions() string {
+	s.t.Helper()
+	return s.mustRun("journalctl --output=cat --unit=keylime_verifier | grep -c 'response for adding agent.*" + s.uuid + "'")
 }
 
 // change runs a step, and checks that it changes the output of a command on the guest.

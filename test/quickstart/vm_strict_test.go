@@ -4,15 +4,10 @@
 
 package quickstart
 
-import (
-	"strings"
-	"testing"
-	"time"
-)
+import "testing"
 
 const (
 	signingGuide  = "docs/reference/runtime-policies.md#sign-the-ima-policy"
-	timerGuide    = "docs/reference/keylime.md#automate-updates"
 	ownFilesGuide = "docs/keylime.md#allow-your-own-files"
 	hookGuide     = "docs/certificates.md#run-a-script-after-each-renewal-deploy-hook"
 )
@@ -21,7 +16,8 @@ const (
 // kernel, and a kernel that demands a signed IMA policy.
 func strictImage() guestImage {
 	return guestImage{
-		release:       13,
+		name:          "debian-13-secure-boot",
+		secureBoot:    true,
 		kernelOptions: "ima_policy=secure_boot crashkernel=128M",
 		units:         []string{"kdump.service"},
 		files: map[string]string{
@@ -34,14 +30,12 @@ func strictImage() guestImage {
 			"/etc/modules-load.d/network.conf":                                   "efivarfs\nvirtio_net\n",
 
 			"/etc/nginx/conf.d/site.conf": nginxSiteConfig,
-			// Each small step would take as long as a minute under emulation.
-			"/etc/apt/apt.conf.d/60test": `APT::Periodic { Update-Package-Lists "always"; Unattended-Upgrade "always"; };` + "\n" +
-				`Unattended-Upgrade::MinimalSteps "false";` + "\n",
+			"/etc/apt/sources.list":       mirrorSource,
 		},
 	}
 }
 
-// TestStrictServerLife follows the manual on a server that updates itself. The server must boot even
+// TestStrictServerLife follows the manual on a server that is as strict as RHEL. The server must boot even
 // if its kernel refuses the IMA policy, and must stay attested with automatic quarantine on.
 func TestStrictServerLife(t *testing.T) {
 	s := newSite(t, strictImage())
@@ -49,7 +43,7 @@ func TestStrictServerLife(t *testing.T) {
 		{"the setup", s.setUpWithSignedPolicy},
 		{"a deploy hook", s.withoutReset(s.addDeployHook)},
 		{"the daily cron jobs", s.withoutReset(s.runCronJobs)},
-		{"an automatic update with a new kernel", s.updateAutomatically},
+		{"an update with a new kernel", s.updateWithDracut},
 	})
 	s.wantNotQuarantined(s.node())
 	s.waitForNoProblems()
@@ -96,34 +90,12 @@ func (s *site) runCronJobs() {
 	s.guest.waitForSuccess("test -e /run/cron-done")
 }
 
-// updateAutomatically sets up the example timer, and then starts the units that apt's timers start.
-// No command names a package.
-func (s *site) updateAutomatically() {
-	s.WriteFile("/etc/omen/updates.list", mirrorSource)
-	s.follow(timerGuide)
+// updateWithDracut installs all updates. dracut runs programs from a temporary directory for the new kernel.
+func (s *site) updateWithDracut() {
 	s.change("uname -r", func() {
-		s.withoutReset(func() {
-			// An upgrade of libraries makes systemd execute itself again, which ends a waiting systemctl.
-			s.guest.mustRun("systemctl start apt-daily.service && systemctl start --no-block apt-daily-upgrade.service")
-			s.guest.waitForUnit("apt-daily-upgrade.service")
-			s.guest.runAndMatch("0", "cat /var/log/unattended-upgrades/unattended-upgrades.log", "linux-image", "All upgrades installed")
-		})()
+		s.withoutReset(func() { s.follow(updateGuide, "Update packages", "Install a new kernel") })()
 		s.guest.runAndMatch("0", "cat "+kernelIMALog, ` /var/cache/dracut\.\w+/initramfs/`)
 		s.guest.reboot()
 	})
 	s.wantCrashKernelMeasured()
-}
-
-// waitForUnit waits until a oneshot unit has finished, which takes minutes on an emulated guest.
-func (g *guest) waitForUnit(unit string) {
-	g.t.Helper()
-	ticker := time.NewTicker(15 * time.Second)
-	defer ticker.Stop()
-	for deadline := time.Now().Add(time.Hour); time.Now().Before(deadline); {
-		<-ticker.C
-		if state, ok := g.tryRun("systemctl show --property=ActiveState,Job --value " + unit); ok && strings.TrimSpace(state) == "inactive" {
-			return
-		}
-	}
-	g.t.Fatalf("%s has not finished:\n%s", unit, g.mustRun("journalctl --no-pager --lines=30 --unit="+unit))
 }

@@ -9,7 +9,7 @@
 #   debian-programs      more servers that have a built-in profile (700 MB)
 #   debian-exim          Exim, which conflicts with Postfix (200 MB)
 #   debian-web           nginx and an SSH server (250 MB)
-#   debian-tenant        debian-web plus the tools that publish updates and sign IMA policies (300 MB)
+#   debian-tenant        debian-web plus the tool that signs IMA policies (300 MB)
 #   debian-automate      debian-web plus Ansible, cloud-init and dnf (400 MB)
 #   debian-containers    debian-web on Debian 13, plus Docker, Compose and Podman (700 MB)
 #   debian-java          Java, which has its own trust store
@@ -118,7 +118,7 @@ main() {
     install_packages
     build_root debian-root "$container"
     build_root debian-web "$web"
-    build_root debian-tenant "$web,apt-utils,gpg,gpg-agent,ima-evm-utils"
+    build_root debian-tenant "$web,ima-evm-utils"
     # Ansible's package modules need python3-apt and dnf. The test signs a copy of the repository with gpg, rpm and createrepo-c.
     # shellcheck disable=SC2016 # mmdebstrap sets $1. With only NoCloud, cloud-init contacts no metadata service.
     build_root debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'

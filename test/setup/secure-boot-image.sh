@@ -32,7 +32,7 @@ case ${1:-} in
     ;;
 13)
     suite=trixie python=3.13
-    packages+=",dracut,ima-evm-utils,keyutils,kexec-tools,cron,unattended-upgrades,openssl"
+    packages+=",dracut,ima-evm-utils,keyutils,kexec-tools,cron,openssl"
     initrd_file=/etc/dracut.conf.d/small.conf
     initrd_settings=$'dracutmodules+=" base rootfs-block "\nhostonly=no\nno_kernel=yes\ncompress=cat\ndo_strip=no\ndo_hardlink=no\nearly_microcode=no'
     ;;
