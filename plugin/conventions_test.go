@@ -16,6 +16,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/packagelist"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -55,6 +56,8 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{update, challengePath, requestData(f.t, request)}, {logical.AliasLookaheadOperation, loginPath, lookahead}, {update, loginPath, loginData},
 		{update, "host/spire", map[string]any{"roles": "allow-list"}}, {update, "quarantine", map[string]any{"tpm_id": fakeTPMID(9)}},
 		{read, "keylime", nil}, {update, "host/spire/keylime", map[string]any{"policy": "base"}},
+		{update, "host/spire/keylime", map[string]any{"programs": true, "address": "spire.example.test"}},
+		{update, "host/spire/packages", map[string]any{"list": packagelist.List{}.String()}}, {read, "host/spire/packages", map[string]any{"text": true}},
 		{update, "keylime", map[string]any{"poll": map[string]any{"interval": 60}}}, {read, "keylime", nil},
 		{update, "host/spire/require-attestation", map[string]any{"limit": "2h", "role": "allow-list"}}, {read, "keylime", nil},
 		{remove, "host/spire/require-attestation", nil}, {remove, "host/spire/keylime", nil},

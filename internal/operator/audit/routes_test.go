@@ -41,7 +41,7 @@ func TestAuditFindsDangerousPolicies(t *testing.T) {
 var harmlessPaths = map[string]string{
 	"require the host's TPM":                        "auth/tpm/challenge auth/tpm/login auth/tpm/host/+/login-key auth/tpm/host/+/login-key/default",
 	"stores a host's own report and grants nothing": "auth/tpm/host/+/report",
-	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime auth/tpm/host/+/keylime-server",
+	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime auth/tpm/host/+/keylime-server auth/tpm/host/+/packages",
 	"only create new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
 	"only control when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/host/+/signed-boot auth/tpm/host/+/require-attestation auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
