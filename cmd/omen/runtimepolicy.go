@@ -92,7 +92,7 @@ command waits until the verifier uses the new policy, which takes up to twice it
 
 For a host with attest_programs, name the policy in its attest setting, or omen-local for attest = true. The
 command creates omen-local if necessary, and also waits until the hosts' own policies have the change. After
-you add a .deb file, apt installs that file on those hosts.
+you add a .deb file, those hosts can install that file.
 
 Run it on the tenant's host, because it needs the tenant's certificate. A package also needs dpkg-deb or rpm,
 and --ima-key needs keylime-policy. The command does not check the signatures of packages, so never take

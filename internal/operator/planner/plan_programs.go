@@ -77,7 +77,7 @@ func (p *hostPlanner) findProgramsObstacle(v visit, stored keylimestate.Record) 
 	}
 	switch {
 	case p.observed.Keylime.Format < keylimestate.ProgramsFormat:
-		return "OpenBao's plugin is too old", `upgrade the plugin. See /usr/share/doc/omen/docs/upgrade.md`
+		return "OpenBao's plugin is too old", `upgrade the plugin. See "Upgrade Omen" in /usr/share/doc/omen/docs/upgrade.md`
 	case lacksApt(own):
 		return "it does not use apt, and Omen reads only Debian packages", offHint
 	case lacksApt(tenant):
