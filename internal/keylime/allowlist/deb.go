@@ -118,7 +118,7 @@ func (l List) addTar(r io.Reader, paths func(string) []string, readControl func(
 		if err != nil {
 			return err
 		}
-		name := path.Join("/", header.Name)
+		name := path.Clean("/" + header.Name)
 		var digest string
 		switch {
 		case name == "/control" && readControl != nil:
@@ -126,7 +126,7 @@ func (l List) addTar(r io.Reader, paths func(string) []string, readControl func(
 		case header.Typeflag == tar.TypeReg:
 			digest, err = HashProgram(name, header.FileInfo().Mode(), archive)
 		case header.Typeflag == tar.TypeLink:
-			digest = digests[path.Join("/", header.Linkname)]
+			digest = digests[path.Clean("/"+header.Linkname)]
 		}
 		if digest != "" {
 			digests[name] = digest

@@ -51,8 +51,8 @@ func kexecNames(name string) []string {
 // Add allows a digest under each of the paths, and a kernel also for kexec.
 func (l List) Add(digest string, paths ...string) error {
 	for _, name := range paths {
-		for _, name := range append(kexecNames(name), name) {
-			if err := l.insert(Entry{Path: escapeSpaces(name), Digest: digest}); err != nil {
+		for _, logged := range append(kexecNames(name), name) {
+			if err := l.insert(Entry{Path: escapeSpaces(logged), Digest: digest}); err != nil {
 				return err
 			}
 		}
