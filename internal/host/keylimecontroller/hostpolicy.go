@@ -103,7 +103,7 @@ func (b *policyBuilder) setResults(wants []packagecache.Want, results []packagec
 func withDiversions(programs allowlist.List, name string, diversions map[string]packagelist.Diversion) allowlist.List {
 	diverted := allowlist.List{}
 	for e := range programs {
-		if d, ok := diversions[e.Path]; ok && d.By != name {
+		if d, ok := diversions[e.Path]; ok && d.By != name && isCompactPath(d.To) {
 			_ = diverted.Add(e.Digest, allowlist.LoggedPath(d.To)) // no policy can allow a path that Add rejects
 		}
 	}
@@ -111,6 +111,16 @@ func withDiversions(programs allowlist.List, name string, diversions map[string]
 		return programs
 	}
 	return programs.Union(diverted)
+}
+
+// maxDivertedPathLength limits the only text that a host can put into its policy. The verifier parses that
+// policy for each quote, so a large policy would delay all hosts.
+const maxDivertedPathLength = 160
+
+// isCompactPath reports whether a path is short, and has no character that JSON escapes.
+func isCompactPath(path string) bool {
+	isEscaped := func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\<>&`, r) }
+	return len(path) <= maxDivertedPathLength && !strings.ContainsFunc(path, isEscaped)
 }
 
 // listedPrograms returns the programs of the resolved packages.

@@ -465,6 +465,17 @@ func TestDiversionAllowsOnlyPackagesDigest(t *testing.T) {
 	}
 }
 
+// The limit on digests bounds a policy's size only if the paths that a host chooses are short.
+func TestDiversionCannotInflatePolicy(t *testing.T) {
+	longest := "/" + strings.Repeat("a", maxDivertedPathLength-1)
+	for to, want := range map[string]int{longest: 2, longest + "a": 1, "/usr/bin/<<<": 1, "/usr/bin/é": 1, `/usr/bin/"`: 1} {
+		diversions := map[string]packagelist.Diversion{"/usr/bin/ls": {From: "/usr/bin/ls", To: to}}
+		if got := withDiversions(allowlist.List{program("ls=1"): true}, "ls", diversions); len(got) != want {
+			t.Errorf("the diversion to %s gives %d entries, want %d", to, len(got), want)
+		}
+	}
+}
+
 func TestPolicyStaysWithinLimit(t *testing.T) {
 	large := func(version string) listedPackage {
 		programs := allowlist.List{}
