@@ -42,7 +42,9 @@ func (p *poll) refreshAdditions(ctx context.Context) {
 	names := slices.SortedFunc(maps.Keys(versions), func(a, b string) int { return versions[a].readAt.Compare(versions[b].readAt) })
 	isDue := len(names) > 0 && time.Since(versions[names[len(names)-1]].readAt) >= pollsPerAdditionsRead*p.interval
 	for i, name := range names[:min(len(names), maxKeysPerRound)] {
-		if versions[name].digest == "" || (i == 0 && isDue) {
+		isUnread := versions[name].digest == ""
+		isOldest := i == 0
+		if isUnread || (isOldest && isDue) {
 			versions[name] = p.readAdditionsVersion(ctx, name)
 		}
 	}

@@ -46,7 +46,8 @@ type listedPackage struct {
 func newPolicyBuilder(list *packagelist.List, additions, stored allowlist.Policy) *policyBuilder {
 	programs := make(allowlist.List, len(stored.Files))
 	for e := range stored.Files {
-		if e.Path != addedMarker && !stored.Files[addedMarkerOf(e)] {
+		isFromAdditions := e.Path == addedMarker || stored.Files[addedMarkerOf(e)]
+		if !isFromAdditions {
 			programs[e] = true
 		}
 	}
@@ -169,14 +170,15 @@ func (b *policyBuilder) prune(log string) {
 func (b *policyBuilder) build(origin allowlist.Origin) allowlist.Policy {
 	for _, pkg := range b.resolved {
 		missing := pkg.programs.CountMissing(b.programs)
-		switch {
-		case missing == 0:
-		case len(b.programs)+missing > packagecache.MaxDigests:
-			b.refused = append(b.refused, keylimestate.Refusal{Package: pkg.Package, Reason: keylimestate.RefusedLimit})
-		default:
-			maps.Copy(b.programs, pkg.programs)
-			b.newPackages = append(b.newPackages, pkg.String())
+		if missing == 0 {
+			continue
 		}
+		if len(b.programs)+missing > packagecache.MaxDigests {
+			b.refused = append(b.refused, keylimestate.Refusal{Package: pkg.Package, Reason: keylimestate.RefusedLimit})
+			continue
+		}
+		maps.Copy(b.programs, pkg.programs)
+		b.newPackages = append(b.newPackages, pkg.String())
 	}
 	policy := allowlist.HostPolicy(b.additions, b.programs, origin)
 	for e := range b.additions.Files {
@@ -231,13 +233,14 @@ func (b *policyBuilder) check(policy allowlist.Policy, log string) (keylimestate
 func obstacleInLog(log string) keylimestate.Stage {
 	for line := range strings.SplitSeq(log, "\n") {
 		e, ok := allowlist.ParseLogLine(line)
-		switch {
-		case !ok || !programEntry.MatchString(line):
-		case e.Algorithm == "sha256":
-			return ""
-		default:
+		isProgram := ok && programEntry.MatchString(line)
+		if !isProgram {
+			continue
+		}
+		if e.Algorithm != "sha256" {
 			return keylimestate.StageSHA1
 		}
+		return ""
 	}
 	return keylimestate.StageReboot
 }

@@ -14,9 +14,9 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// This file has the part of attest_programs that runs within a poll. It decides which hosts need a
-// [policyJob], and turns the jobs' results into answers. The jobs run in the background, so a poll never
-// waits for a host, a download or a store.
+// This file turns the results of [policyJob]s into answers, and selects each host's policy. policyschedule.go
+// decides which hosts need a job. The jobs run in the background, so a poll never waits for a host, a download
+// or a store.
 
 const (
 	pruneInterval = 24 * time.Hour
@@ -175,7 +175,8 @@ func (t *hostProgress) finishedJob(pollStart time.Time) *jobResult {
 func (h *hostState) hasReloaded(result *jobResult) bool {
 	t := h.progress
 	isNews := result.answer.List != t.answer.List || result.answer.Additions != t.answer.Additions
-	if h.enforcedPolicy() != t.policy || (!result.stored && !isNews) {
+	mayHaveChanged := result.stored || isNews
+	if h.enforcedPolicy() != t.policy || !mayHaveChanged {
 		return true
 	}
 	if t.reload == nil {
@@ -185,14 +186,14 @@ func (h *hostState) hasReloaded(result *jobResult) bool {
 }
 
 func (t *hostProgress) markAssigned() {
-	switch {
-	case t.answer.Assigned:
-	case t.answer.Stage == keylimestate.StageAssigning:
-		t.answer.Stage = keylimestate.StageChecked
-		t.answer.Assigned = true
-	default: // the policy may lack packages of the answered list
-		t.answer = keylimestate.Programs{Stage: keylimestate.StageChecked, Assigned: true}
+	if t.answer.Assigned {
+		return
 	}
+	if t.answer.Stage != keylimestate.StageAssigning { // the policy may lack packages of the answered list
+		t.answer = keylimestate.Programs{}
+	}
+	t.answer.Stage = keylimestate.StageChecked
+	t.answer.Assigned = true
 }
 
 // detectRestore notices that the verifier's database has been restored, by its lower count of quotes.
@@ -260,99 +261,4 @@ func (p *poll) recordAddedPolicy(h *hostState, policy string) {
 		t.markAssigned()
 		t.pruneAt = time.Now().Add(pollsUntilPrune * p.interval)
 	}
-}
-
-// startPolicyJobs starts the jobs that are due. It runs after the poll has added agents, and the controller
-// adds no agent with its own policy while that host has a job.
-func (p *poll) startPolicyJobs(ctx context.Context) {
-	var jobs []*policyJob
-	for _, h := range p.hosts {
-		t := h.progress
-		if t == nil {
-			continue
-		}
-		if !h.awaitsTurn || !h.isPolicyCurrent() {
-			t.fresh = nil
-		}
-		if t.job == nil && t.fresh == nil && p.isJobDue(h) {
-			t.isStale = false
-			t.job = p.newPolicyJob(h)
-			jobs = append(jobs, t.job)
-		}
-		if p.expectsAnswer(h) && t.spendFollowUp() {
-			p.followUp = true
-		}
-	}
-	if len(jobs) > 0 {
-		p.log.Debug("updating hosts' runtime policies", "hosts", len(jobs))
-		controller := p.Controller // the jobs must not keep the poll in memory
-		p.programs.start(ctx, func(ctx context.Context) { controller.runPolicyJobs(ctx, jobs) })
-	}
-}
-
-// isJobDue records the host's inputs, and reports whether the host needs a job now.
-func (p *poll) isJobDue(h *hostState) bool {
-	t := h.progress
-	now := time.Now()
-	inputs := jobInputs{
-		list: h.ListDigest, additions: p.programs.additions[h.Settings.Additions()].digest,
-		revision: h.Settings.Revision, isAttested: h.status.State == keylimestate.Attested, needsJob: h.needsJob,
-	}
-	if inputs != t.inputs {
-		t.inputs = inputs
-		t.changedAt = now
-		t.retryAt = now
-		h.withdrawStaleStage()
-	}
-	switch {
-	case h.ProvenTPMID == "":
-		return false
-	case h.ListDigest == "":
-		return t.answer.Additions != "" && t.hasOldAdditions() && !now.Before(t.retryAt)
-	case h.needsJob, t.isStale, now.After(t.pruneAt):
-		return true
-	}
-	return !h.isSettled() && !now.Before(t.retryAt)
-}
-
-// withdrawStaleStage keeps "omen apply --wait" from naming a step that the operator may just have taken.
-func (h *hostState) withdrawStaleStage() {
-	t := h.progress
-	isStale := t.answer.List != h.ListDigest || t.hasOldAdditions()
-	if isStale && h.ListDigest != "" && !t.answer.Assigned && t.answer.Stage != keylimestate.StageAssigning {
-		t.answer.Stage = keylimestate.StageResolving
-	}
-}
-
-func (t *hostProgress) hasOldAdditions() bool {
-	return t.inputs.additions != "" && t.inputs.additions != t.answer.Additions
-}
-
-// isSettled reports whether another job would come to the same answer, as far as a poll can tell.
-func (h *hostState) isSettled() bool {
-	t := h.progress
-	hasProblem := t.answer.Stage != keylimestate.StageChecked || t.answer.Detail != "" || t.answer.RefusedCount > 0
-	return !hasProblem && t.answer.List == h.ListDigest && !t.hasOldAdditions()
-}
-
-// expectsAnswer reports whether apt, an operator or the host's agent may be waiting for the next poll.
-func (p *poll) expectsAnswer(h *hostState) bool {
-	t := h.progress
-	if t.reload != nil {
-		return true
-	}
-	if !h.Active || time.Since(t.changedAt) > answerWindow {
-		return false
-	}
-	return t.job != nil || h.needsJob || t.answer.List != h.ListDigest || t.answer.Stage == keylimestate.StageAssigning
-}
-
-// spendFollowUp reports whether the host may cause another follow-up poll.
-func (t *hostProgress) spendFollowUp() bool {
-	if time.Since(t.followUpsSince) > time.Hour {
-		t.followUpsSince = time.Now()
-		t.followUps = 0
-	}
-	t.followUps++
-	return t.followUps <= maxFollowUpsPerHour
 }

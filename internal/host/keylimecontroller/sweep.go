@@ -36,7 +36,8 @@ func (p *poll) sweepPolicies(ctx context.Context) {
 		return
 	}
 	unneeded := slices.DeleteFunc(names, func(name string) bool {
-		return needed[name] || !keylimestate.IsHostPolicy(name) || !keylimestate.ValidPolicyName(name)
+		isHostPolicy := keylimestate.IsHostPolicy(name) && keylimestate.ValidPolicyName(name)
+		return needed[name] || !isHostPolicy
 	})
 	s.isClean = len(unneeded) <= maxKeysPerRound
 	for _, name := range unneeded[:min(len(unneeded), maxKeysPerRound)] {
