@@ -112,7 +112,7 @@ func (c *Client) resolve(ctx context.Context, request Request, results []Result)
 			return err
 		}
 	}
-	if needsUnit(last, slices.ContainsFunc(results, Result.isPending)) {
+	if needsUnit(last, results) {
 		err = c.queue.submit(ctx, stored)
 	} else {
 		c.queue.withdraw(request.Host)
@@ -124,7 +124,8 @@ func (c *Client) resolve(ctx context.Context, request Request, results []Result)
 }
 
 // needsUnit reports whether the unit must work on a request, given its answer to the same request, if any.
-func needsUnit(last answer, isPending bool) bool {
+func needsUnit(last answer, results []Result) bool {
+	isPending := slices.ContainsFunc(results, Result.isPending)
 	hasError := last.Error != ""
 	switch {
 	case isPending && hasError:

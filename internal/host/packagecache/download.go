@@ -77,9 +77,11 @@ func (j *job) fetch(ctx context.Context, want Want, builds []build) (record, err
 			return cached, err
 		}
 	}
-	err = cmp.Or(slices.Collect(maps.Values(failures))...)
+	errs := slices.Collect(maps.Values(failures))
+	err = cmp.Or(errs...)                                                  // any one of them
 	if err != nil && !errors.Is(err, refusal(keylimestate.RefusedLimit)) { // the limit is this host's own
-		d.err, d.failed = err, time.Now()
+		d.err = err
+		d.failed = time.Now()
 	}
 	return cached, err
 }

@@ -60,6 +60,31 @@ func (f Fetcher) Run(ctx context.Context) error {
 		Fetcher: f, downloadSlots: make(chan struct{}, maxDownloads),
 		indexes: map[string]*index{}, downloads: map[packagelist.Package]*download{},
 	}
+	if err := r.createDirs(); err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(r.statePath(tempDir)) }()
+	var err error
+	if r.requests, err = safefs.Open(f.Root, requestsDir); err != nil {
+		return err
+	}
+	defer r.requests.Close()
+	if r.answers, err = safefs.Open(f.Root, stateDir+"/"+answersDir); err != nil {
+		return err
+	}
+	defer r.answers.Close()
+	if r.packages, err = safefs.Open(f.Root, stateDir+"/"+packagesDir); err != nil {
+		return err
+	}
+	defer r.packages.Close()
+	if err := r.serve(ctx); err != nil {
+		return err
+	}
+	return r.removeExpired()
+}
+
+// createDirs also removes the temporary files of a run that was killed.
+func (r *run) createDirs() error {
 	if err := os.RemoveAll(r.statePath(tempDir)); err != nil {
 		return err
 	}
@@ -68,21 +93,12 @@ func (f Fetcher) Run(ctx context.Context) error {
 			return err
 		}
 	}
-	defer func() { _ = os.RemoveAll(r.statePath(tempDir)) }()
-	for path, dir := range map[string]**safefs.Dir{
-		requestsDir: &r.requests, stateDir + "/" + answersDir: &r.answers, stateDir + "/" + packagesDir: &r.packages,
-	} {
-		opened, err := safefs.Open(f.Root, path)
-		if err != nil {
-			return err
-		}
-		defer opened.Close()
-		*dir = opened
-	}
-	if err := r.serve(ctx); err != nil {
-		return err
-	}
-	for name, lifetime := range map[string]time.Duration{answersDir: packageLifetime, packagesDir: packageLifetime, indexesDir: indexLifetime} {
+	return nil
+}
+
+func (r *run) removeExpired() error {
+	lifetimes := map[string]time.Duration{answersDir: packageLifetime, packagesDir: packageLifetime, indexesDir: indexLifetime}
+	for name, lifetime := range lifetimes {
 		if err := removeOlder(r.statePath(name), lifetime); err != nil {
 			return err
 		}
@@ -164,7 +180,8 @@ func (r *run) answer(ctx context.Context, host, file string) error {
 	if err != nil {
 		return err
 	}
-	return writeJSON(r.answers, host, j.answer(ctx, previous))
+	result := j.answer(ctx, previous)
+	return writeJSON(r.answers, host, result)
 }
 
 // index returns the shared index of a file of sources.

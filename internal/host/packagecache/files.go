@@ -58,6 +58,12 @@ type answer struct {
 	DownloadedSince time.Time `json:"downloaded_since"`
 }
 
+// copyUsage carries the count of a host's downloads over from another answer.
+func (a *answer) copyUsage(from answer) {
+	a.Downloaded = from.Downloaded
+	a.DownloadedSince = from.DownloadedSince
+}
+
 // A record holds the programs of all known builds of one version of a package.
 type record struct {
 	builds   []string // SHA-256 of each .deb file

@@ -58,7 +58,8 @@ func (x *index) get(ctx context.Context, config aptConfig, isFresh func(update) 
 		content, _ := os.ReadFile(file) // without this file, the index is updated
 		_ = json.Unmarshal(content, &x.current.update)
 	}
-	needsUpdate := !isFresh(x.current.update) || x.current.Ended.After(time.Now())
+	wasClockSetBack := x.current.Ended.After(time.Now())
+	needsUpdate := wasClockSetBack || !isFresh(x.current.update)
 	if !needsUpdate && x.current.builds != nil {
 		return x.current
 	}
@@ -100,7 +101,8 @@ func (x *index) load(ctx context.Context) (map[packagelist.Package][]build, erro
 			return builds, err
 		}
 		err = parseIndex(file, func(p packagelist.Package, b build) {
-			b.apt, b.repository = &x.apt, repository
+			b.apt = &x.apt
+			b.repository = repository
 			builds[p] = append(builds[p], b)
 		})
 		file.Close()

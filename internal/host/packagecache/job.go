@@ -43,11 +43,11 @@ func (j *job) answer(ctx context.Context, previous answer) answer {
 		Refused: map[int]keylimestate.RefusalReason{}, Failed: map[int]bool{},
 	}
 	if isRecent(previous.DownloadedSince, 24*time.Hour) {
-		j.result.Downloaded, j.result.DownloadedSince = previous.Downloaded, previous.DownloadedSince
+		j.result.copyUsage(previous)
 	}
 	j.resolve(ctx)
 	if j.isAbandoned(ctx) {
-		previous.Downloaded, previous.DownloadedSince = j.result.Downloaded, j.result.DownloadedSince
+		previous.copyUsage(j.result)
 		return previous
 	}
 	if j.result.Error != "" {
@@ -70,19 +70,11 @@ func (j *job) resolve(ctx context.Context) {
 		j.result.Error = `the tenant's host has no signed apt source. See "Add package sources" in the manual (keylime.md)`
 		return
 	}
-	snapshots := make([]snapshot, len(indexes))
-	forEach(indexes, func(i int, x *index) {
-		snapshots[i] = x.get(ctx, j.config, func(u update) bool { return j.request.Time.Sub(u.Ended) < j.UpdateInterval })
-	})
-	missing := j.fetchAll(ctx, snapshots, maps.Collect(slices.All(j.request.Packages)))
+	snapshots := j.recentSnapshots(ctx, indexes)
+	wants := maps.Collect(slices.All(j.request.Packages))
+	missing := j.fetchAll(ctx, snapshots, wants)
 	if len(missing) > 0 {
-		isAfterRequest := func(u update) bool { return u.Began.After(j.request.Time) }
-		forEach(indexes, func(i int, x *index) {
-			if !isAfterRequest(snapshots[i].update) {
-				sleep.For(ctx, time.Until(snapshots[i].Ended.Add(j.UpdateInterval)))
-				snapshots[i] = x.get(ctx, j.config, isAfterRequest)
-			}
-		})
+		j.refreshSnapshots(ctx, indexes, snapshots)
 		missing = j.fetchAll(ctx, snapshots, missing)
 	}
 	for _, s := range snapshots {
@@ -94,6 +86,28 @@ func (j *job) resolve(ctx context.Context) {
 	for i, want := range missing {
 		j.result.Refused[i] = j.reasonForMissing(want)
 	}
+}
+
+// recentSnapshots accepts an update from shortly before the request, which is enough to allow a package.
+func (j *job) recentSnapshots(ctx context.Context, indexes []*index) []snapshot {
+	isRecent := func(u update) bool { return j.request.Time.Sub(u.Ended) < j.UpdateInterval }
+	snapshots := make([]snapshot, len(indexes))
+	forEach(indexes, func(i int, x *index) { snapshots[i] = x.get(ctx, j.config, isRecent) })
+	return snapshots
+}
+
+// refreshSnapshots replaces each snapshot from before the request, because a refusal needs a later one. It
+// waits for the rate limit.
+func (j *job) refreshSnapshots(ctx context.Context, indexes []*index, snapshots []snapshot) {
+	isAfterRequest := func(u update) bool { return u.Began.After(j.request.Time) }
+	forEach(indexes, func(i int, x *index) {
+		if isAfterRequest(snapshots[i].update) {
+			return
+		}
+		nextUpdate := snapshots[i].Ended.Add(j.UpdateInterval)
+		sleep.For(ctx, time.Until(nextUpdate))
+		snapshots[i] = x.get(ctx, j.config, isAfterRequest)
+	})
 }
 
 // forEach calls fn for all indexes concurrently.
@@ -110,7 +124,8 @@ func (j *job) selectIndexes() (indexes []*index) {
 	var selected []string
 	for _, want := range j.request.Packages {
 		isNew := !slices.Contains(selected, want.Architecture)
-		if isNew && len(selected) < maxArchitectures && slices.Contains(strings.Fields(architectures), want.Architecture) {
+		isKnown := slices.Contains(strings.Fields(architectures), want.Architecture)
+		if isNew && isKnown && len(selected) < maxArchitectures {
 			selected = append(selected, want.Architecture)
 		}
 	}

@@ -106,16 +106,18 @@ func parseSourceFile(path, text string) sourceFile {
 	if filepath.Ext(path) == ".sources" {
 		comment, separator = `(?m)^#.*\n?`, "\n\n"
 	}
-	text = regexp.MustCompile(comment).ReplaceAllString(strings.ReplaceAll(text, "\r", ""), "")
+	text = strings.ReplaceAll(text, "\r", "")
+	text = regexp.MustCompile(comment).ReplaceAllString(text, "")
 	harmless := regexp.MustCompile(`(?i)allow-[a-z-]+\s*[=:]\s*(no|false)(\s|]|$)`)
 	unusable := regexp.MustCompile(`(?i)(^|[\s["])(trusted|allow-[a-z-]+|cdrom)\s*[=:]`)
 	file := sourceFile{path: path}
 	for source := range strings.SplitSeq(text, separator) {
-		switch {
-		case strings.TrimSpace(source) == "":
-		case unusable.MatchString(harmless.ReplaceAllString(source, "")):
+		if strings.TrimSpace(source) == "" {
+			continue
+		}
+		if unusable.MatchString(harmless.ReplaceAllString(source, "")) {
 			file.ignored++
-		default:
+		} else {
 			file.text += source + separator
 		}
 	}
