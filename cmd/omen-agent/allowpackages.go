@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"funlab.casa/omen/internal/host/aptgate"
+	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/dpkg"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
@@ -52,7 +53,7 @@ func (c *allowPackagesCommand) packageFiles() ([]string, error) {
 // unconfiguredServer stands for OpenBao while agent.toml is unusable, which stops only a host that needs an answer.
 type unconfiguredServer struct{ err error }
 
-func (s unconfiguredServer) Read(context.Context, bool) (*keylimestate.PackageStatus, error) {
+func (s unconfiguredServer) Read(context.Context, bao.PackageScope) (*keylimestate.PackageStatus, error) {
 	return nil, aptgate.FinalError{Err: s.err}
 }
 

@@ -32,8 +32,10 @@ func (a *Agent) PackageNews(s *State) aptgate.News {
 // notePackageList saves what a login with the host's own role has shown about the stored list of packages.
 // The end of a quarantine deletes that list, so a quarantine counts as its loss.
 func (a *Agent) notePackageList(session *bao.Session, loginErr error) {
+	if a.tpm.LookOnly {
+		return
+	}
 	switch {
-	case a.tpm.LookOnly:
 	case loginErr == nil:
 		a.savePackageList(session.Metadata[keylimestate.ProgramsMetadata])
 	case step.RuleOf(loginErr) == attest.RuleHostDisabled:
@@ -64,9 +66,9 @@ type packageServer struct {
 	session *bao.Session
 }
 
-func (p *packageServer) Read(ctx context.Context, withText bool) (*keylimestate.PackageStatus, error) {
+func (p *packageServer) Read(ctx context.Context, scope bao.PackageScope) (*keylimestate.PackageStatus, error) {
 	return p.call(ctx, func() (*keylimestate.PackageStatus, error) {
-		return p.agent.bao.ReadOwnPackages(ctx, p.session, withText)
+		return p.agent.bao.ReadOwnPackages(ctx, p.session, scope)
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/host/aptgate"
+	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -47,7 +48,7 @@ func TestOnlyOpenBaoExemptsHostFromHook(t *testing.T) {
 		server.loginScript = slices.Repeat([]string{tc.login}, 3)
 		server.programs = tc.programs
 		server.packages = []string{tc.response}
-		_, err := f.PackageGate().Server.Read(t.Context(), false)
+		_, err := f.PackageGate().Server.Read(t.Context(), bao.AnswerOnly)
 		if err == nil || errors.Is(err, aptgate.ErrExempt) != tc.wantExempt {
 			t.Errorf("%+v: got %v", tc, err)
 		}
@@ -60,7 +61,7 @@ func TestWaitForAnswerOutlastsToken(t *testing.T) {
 	p := &packageServer{agent: f.Agent}
 	wantLogins := func(want int) {
 		t.Helper()
-		must.Get(p.Read(t.Context(), false))(t)
+		must.Get(p.Read(t.Context(), bao.AnswerOnly))(t)
 		if len(server.logins) != want {
 			t.Fatalf("%d logins, want %d", len(server.logins), want)
 		}

@@ -29,13 +29,12 @@ func (a *Agent) AttestsPrograms() bool { return a.loadState().AttestsPrograms }
 // followProgramsSetting installs or removes the files for attest_programs after a login with the host's own
 // role. A failed login changes nothing, unless OpenBao says that it has no such host.
 func (a *Agent) followProgramsSetting(session *bao.Session, loginErr error) {
-	switch {
-	case a.tpm.LookOnly:
-	case loginErr == nil:
-		a.syncProgramFiles(session.Metadata[keylimestate.ProgramsMetadata] != "")
-	case IsRemoved(loginErr):
-		a.syncProgramFiles(false)
+	isSettingKnown := loginErr == nil || IsRemoved(loginErr)
+	if a.tpm.LookOnly || !isSettingKnown {
+		return
 	}
+	hasSetting := loginErr == nil && session.Metadata[keylimestate.ProgramsMetadata] != ""
+	a.syncProgramFiles(hasSetting)
 }
 
 // IsRemoved reports whether a login has failed because OpenBao has no record of this host.

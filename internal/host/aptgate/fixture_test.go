@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/dpkg"
 	"funlab.casa/omen/internal/host/programfiles"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -91,7 +92,7 @@ func (s *fakeServer) begin() error {
 	return s.err
 }
 
-func (s *fakeServer) Read(context.Context, bool) (*keylimestate.PackageStatus, error) {
+func (s *fakeServer) Read(context.Context, bao.PackageScope) (*keylimestate.PackageStatus, error) {
 	if err := s.begin(); err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"time"
 
+	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/dpkg"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/packagelist"
@@ -32,8 +33,7 @@ var ErrExempt = errors.New("this host's programs are not checked")
 
 // A Server stores this host's list. Its methods return [ErrExempt] if OpenBao keeps no list for the host.
 type Server interface {
-	// Read returns the list's text only if withText is set.
-	Read(ctx context.Context, withText bool) (*keylimestate.PackageStatus, error)
+	Read(ctx context.Context, scope bao.PackageScope) (*keylimestate.PackageStatus, error)
 	Write(ctx context.Context, text string) (*keylimestate.PackageStatus, error)
 	// Forget drops the token, if there is one.
 	Forget()
@@ -71,12 +71,15 @@ func (s stored) isChecked() bool { return s.Answer.IsAssigned() }
 
 // mayBeChecked reports whether the host has its policy, or may get it at any time. The controller may still
 // be working on a ready list until it has answered a later one.
-func (s stored) mayBeChecked(wasSo bool) bool {
-	return s.isChecked() || s.list.Ready || (wasSo && s.answer() == nil)
+func (s stored) mayBeChecked(r *record) bool {
+	if s.isChecked() || s.list.Ready {
+		return true
+	}
+	return r.MayBeChecked && s.answer() == nil
 }
 
 func (g *Gate) read(ctx context.Context) (stored, error) {
-	status, err := g.Server.Read(ctx, true)
+	status, err := g.Server.Read(ctx, bao.AnswerAndList)
 	if err != nil {
 		return stored{}, err
 	}

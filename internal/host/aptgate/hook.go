@@ -12,7 +12,6 @@ import (
 
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/dpkg"
-	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/packagelist"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/sleep"
@@ -94,8 +93,11 @@ func (q *request) run(ctx context.Context, paths []string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, q.limits.answer)
 	defer cancel()
-	if err := q.readStored(ctx); err != nil || !q.record.MayBeChecked {
+	if err := q.readStored(ctx); err != nil {
 		return err
+	}
+	if !q.record.MayBeChecked {
+		return nil
 	}
 	if describeErr != nil {
 		return describeErr
@@ -207,7 +209,7 @@ func (q *request) awaitAnswer(ctx context.Context) error {
 
 // poll reads the answer. If OpenBao has lost the list, as after "omen enable", poll sends it again.
 func (q *request) poll(ctx context.Context) (stored, error) {
-	status, err := q.Server.Read(ctx, false)
+	status, err := q.Server.Read(ctx, bao.AnswerOnly)
 	if err == nil && status.Digest != q.current.Digest {
 		return q.write(ctx, q.record, q.current.list)
 	}
@@ -221,10 +223,13 @@ func (q *request) update(ctx context.Context, call func() (stored, error)) error
 		current, err := call()
 		if err == nil {
 			q.current = current
-			q.record.MayBeChecked = current.mayBeChecked(q.record.MayBeChecked)
+			q.record.MayBeChecked = current.mayBeChecked(q.record)
 			return nil
 		}
-		if !q.record.MayBeChecked || isFinal(err) || time.Now().After(giveUpAt) || ctx.Err() != nil {
+		if !q.record.MayBeChecked || isFinal(err) {
+			return err
+		}
+		if time.Now().After(giveUpAt) || ctx.Err() != nil {
 			return err
 		}
 		q.announce(fmt.Sprintf("cannot ask OpenBao; trying again for %g minutes", q.limits.outage.Minutes()), err.Error())
@@ -267,47 +272,4 @@ func (q *request) detail() string {
 		return ""
 	}
 	return termsafe.Line(q.current.Answer.Detail)
-}
-
-// A crowdedError is a failure that a list with fewer incoming packages may avoid.
-type crowdedError struct{ error }
-
-func isCrowded(err error) bool { return errors.As(err, new(crowdedError)) }
-
-// verdict applies the answer to the stored list, and records what that answer allows.
-func (q *request) verdict() error {
-	if !q.current.isChecked() { // the controller assigns no policy for a list that is not ready
-		return nil
-	}
-	answer := q.current.answer()
-	var reasons []string
-	isOverLimit := false
-	for _, refused := range answer.Refused {
-		if namesPackage(q.files, refused.Package) {
-			reasons = append(reasons, fmt.Sprintf("%s %s %s", refused.Name, refused.Version, refused.Reason.Describe()))
-			isOverLimit = isOverLimit || refused.Reason == keylimestate.RefusedLimit
-		}
-	}
-	if isOverLimit {
-		return crowdedError{errors.New(strings.Join(reasons, "; "))}
-	}
-	if len(reasons) > 0 {
-		return errors.New(strings.Join(reasons, "; "))
-	}
-	// Incoming packages come first, so an answer that names any other package has left none of them out.
-	isOther := func(r keylimestate.Refusal) bool { return !namesPackage(q.current.list.Incoming, r.Package) }
-	if answer.RefusedCount > len(answer.Refused) && !slices.ContainsFunc(answer.Refused, isOther) {
-		return crowdedError{fmt.Errorf("the tenant's host has refused %s", termsafe.Count(answer.RefusedCount, "package"))}
-	}
-	q.record.Allowed = allowance{Time: time.Now()}
-	for _, f := range q.current.list.Incoming {
-		if !slices.ContainsFunc(answer.Refused, func(r keylimestate.Refusal) bool { return r.Package == f.Package }) {
-			q.record.Allowed.Digests = append(q.record.Allowed.Digests, f.SHA256)
-		}
-	}
-	return nil
-}
-
-func namesPackage(files []packagelist.File, p packagelist.Package) bool {
-	return slices.ContainsFunc(files, func(f packagelist.File) bool { return f.Package == p })
 }

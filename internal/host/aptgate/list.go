@@ -60,8 +60,8 @@ func withoutReplaced(list packagelist.List) packagelist.List {
 // sampleStrays returns as many paths as a list can hold, and reports whether it has left any out. It prefers
 // /etc, which has the scheduled jobs, and then one path from each directory in turn.
 func sampleStrays(paths []string) (sample []string, hasMore bool) {
-	rank := map[string]int{}
-	seen := map[string]int{}
+	rank := map[string]int{} // a path's position in its directory; zero in /etc
+	seen := map[string]int{} // by directory
 	for _, name := range paths {
 		if !strings.HasPrefix(name, "/etc/") {
 			seen[path.Dir(name)]++
@@ -69,9 +69,11 @@ func sampleStrays(paths []string) (sample []string, hasMore bool) {
 		}
 	}
 	size := 0
-	for _, name := range slices.SortedStableFunc(slices.Values(paths), func(a, b string) int { return cmp.Compare(rank[a], rank[b]) }) {
+	byRank := func(a, b string) int { return cmp.Compare(rank[a], rank[b]) }
+	for _, name := range slices.SortedStableFunc(slices.Values(paths), byRank) {
 		size += len(name)
-		if len(sample) < packagelist.MaxStrays && size <= maxStraysSize && packagelist.ValidPath(name) {
+		hasRoom := len(sample) < packagelist.MaxStrays && size <= maxStraysSize
+		if hasRoom && packagelist.ValidPath(name) {
 			sample = append(sample, name)
 		}
 	}

@@ -5,12 +5,9 @@ package aptgate
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
-	"funlab.casa/omen/internal/host/wallclock"
 	"funlab.casa/omen/internal/shared/keylimestate"
-	"funlab.casa/omen/internal/shared/packagelist"
 )
 
 const (
@@ -197,7 +194,7 @@ func (l *Loop) sync(ctx context.Context, stamp string, now time.Time) (stored, e
 		return stored{}, err
 	}
 	r := loadRecord(l.gate.System.Root)
-	r.MayBeChecked = current.mayBeChecked(r.MayBeChecked)
+	r.MayBeChecked = current.mayBeChecked(r)
 	if err := r.save(); err != nil {
 		return stored{}, err
 	}
@@ -221,71 +218,4 @@ func (l *Loop) checkIdle(stamp string) error {
 		return errBusy
 	}
 	return err
-}
-
-// wanted returns the list that OpenBao should have.
-func (l *Loop) wanted(ctx context.Context, current stored, stamp string, now time.Time) (packagelist.List, error) {
-	list, err := l.gate.System.List(ctx)
-	if err != nil {
-		return list, err
-	}
-	if current.isChecked() {
-		return forCheckedHost(list, current, now), nil
-	}
-	stage := current.stage()
-	isAssigning := stage == keylimestate.StageAssigning
-	if !isAssigning && stage != keylimestate.StageUnlisted {
-		list.Strays = current.list.Strays
-		list.MoreStrays = current.list.MoreStrays
-	} else {
-		isTooOld := isAssigning && !current.list.Ready && now.Sub(l.scan.time) > scanLifetime
-		if isTooOld || l.scan.stamp != stamp || l.hasStrayChanged(now) {
-			return list, errNeedsScan
-		}
-		list.Strays = l.scan.paths
-		list.MoreStrays = l.scan.hasMore
-	}
-	// A ready list stays until the controller has answered it.
-	list.Ready = isAssigning || (current.list.Ready && current.answer() == nil)
-	return list, nil
-}
-
-// hasStrayChanged reports whether the operator has deleted or repaired a stray program since the last search.
-func (l *Loop) hasStrayChanged(now time.Time) bool {
-	return !l.scan.time.Equal(now) && l.gate.System.AnyChanged(l.scan.paths, l.scan.time)
-}
-
-// forCheckedHost returns the stored list if that still serves, and otherwise list. Until a reboot, the hook's
-// list is good for a day, so that one run of unattended-upgrades causes one write.
-func forCheckedHost(list packagelist.List, current stored, now time.Time) packagelist.List {
-	age := now.Sub(current.list.Time)
-	isFromRecentHook := len(current.list.Incoming) > 0 && age < min(hookListLifetime, wallclock.Uptime())
-	if !isFromRecentHook {
-		if isSame(withoutChecks(current.list), list) {
-			return current.list
-		}
-		return list
-	}
-	// A refusal of an installed package is a problem in "omen status", which must end with that package.
-	isGone := func(r keylimestate.Refusal) bool {
-		return slices.Contains(current.list.Installed, r.Package) && !slices.Contains(list.Installed, r.Package)
-	}
-	if covers(current.list, list) && !slices.ContainsFunc(current.Answer.Refused, isGone) {
-		return current.list
-	}
-	// unattended-upgrades or "dpkg -i" may be about to take dpkg's lock.
-	kept := list
-	kept.Incoming = current.list.Incoming
-	if fits(kept) {
-		return kept
-	}
-	return list
-}
-
-// withoutChecks returns a list without the fields that matter only before the assignment.
-func withoutChecks(list packagelist.List) packagelist.List {
-	list.Ready = false
-	list.Strays = nil
-	list.MoreStrays = false
-	return list
 }

@@ -17,13 +17,26 @@ const (
 	opWriteOwnPackages = "send the list of packages"
 )
 
-// ReadOwnPackages reads the controller's answer to this host's list of packages, and with withText also that
-// list. It uses only the session's node.
-func (c *Client) ReadOwnPackages(ctx context.Context, s *Session, withText bool) (*keylimestate.PackageStatus, error) {
+// A PackageScope selects what a read of a host's packages returns.
+type PackageScope bool
+
+// The possible values of [PackageScope].
+const (
+	AnswerOnly    PackageScope = false
+	AnswerAndList PackageScope = true
+)
+
+// ReadOwnPackages reads the controller's answer to this host's list of packages. It uses only the session's node.
+func (c *Client) ReadOwnPackages(ctx context.Context, s *Session, scope PackageScope) (*keylimestate.PackageStatus, error) {
+	return c.readPackages(ctx, opReadOwnPackages, s, s.Host, scope)
+}
+
+func (c *Client) readPackages(ctx context.Context, op string, s *Session, host string, scope PackageScope) (*keylimestate.PackageStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timing.requestTimeout)
 	defer cancel()
-	call := c.newCall(opReadOwnPackages, s.Node)
-	secret, err := call.query(ctx, keylimestate.PackagesPath(c.authPath, s.Host), url.Values{"text": {strconv.FormatBool(withText)}}, s.Token)
+	call := c.newCall(op, s.Node)
+	query := url.Values{"text": {strconv.FormatBool(scope == AnswerAndList)}}
+	secret, err := call.query(ctx, keylimestate.PackagesPath(c.authPath, host), query, s.Token)
 	status := new(keylimestate.PackageStatus)
 	if failure := call.decodeResponse(ctx, secret, err, decodeInto(status)); failure != nil {
 		return nil, s.markIfExpired(failure)

@@ -26,8 +26,11 @@ var optionsWithValue = []string{
 func (s System) Incoming(pid int, getenv func(string) string) ([]string, error) {
 	isFromFrontend := getenv("DPKG_FRONTEND_LOCKED") != "" && getenv("DPKG_HOOK_ACTION") == "unpack"
 	root, err := filepath.Abs(cmp.Or(getenv("DPKG_ROOT"), "/"))
-	if err != nil || isFromFrontend || root != s.path() {
+	if err != nil {
 		return nil, err
+	}
+	if isFromFrontend || root != s.path() {
+		return nil, nil
 	}
 	commandLine, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil {
@@ -41,8 +44,10 @@ func archives(commandLine string) (files []string, err error) {
 	paths, isRecursive := parseCommandLine(commandLine)
 	for _, path := range paths {
 		info, err := os.Stat(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
 		switch {
-		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			return nil, err
 		case isRecursive:
@@ -94,7 +99,8 @@ func findArchives(path string, parents []fs.FileInfo) (files []string, err error
 	if info.Mode().IsRegular() && strings.HasSuffix(path, ".deb") {
 		return []string{path}, nil
 	}
-	if !info.IsDir() || slices.ContainsFunc(parents, func(parent fs.FileInfo) bool { return os.SameFile(parent, info) }) {
+	isLoop := slices.ContainsFunc(parents, func(parent fs.FileInfo) bool { return os.SameFile(parent, info) })
+	if !info.IsDir() || isLoop {
 		return nil, nil
 	}
 	entries, err := os.ReadDir(path)

@@ -31,11 +31,13 @@ func (s System) Strays(ctx context.Context) (strays []string, err error) {
 	}
 	visit := func(path string, entry fs.DirEntry, err error) error {
 		name := filepath.Join("/", strings.TrimPrefix(path, s.path()))
+		if errors.Is(err, fs.ErrNotExist) { // deleted during the search
+			return ctx.Err()
+		}
 		switch {
-		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			strays = append(strays, name)
-		case entry.IsDir() && strings.HasPrefix(name+".", keylimeImage+"."):
+		case entry.IsDir() && isKeylimeImage(name):
 			return fs.SkipDir
 		case entry.Type().IsRegular() && !intact[allowlist.LoggedPath(name)] && mayRun(path, entry):
 			strays = append(strays, name)
@@ -48,6 +50,10 @@ func (s System) Strays(ctx context.Context) (strays []string, err error) {
 		}
 	}
 	return strays, nil
+}
+
+func isKeylimeImage(name string) bool {
+	return name == keylimeImage || strings.HasPrefix(name, keylimeImage+".")
 }
 
 // mayRun reports whether a file is a program, or cannot be read. Unlike a policy, it leaves out scripts

@@ -70,7 +70,8 @@ func measuresPrograms(root string) (bool, error) {
 	lines.Buffer(nil, maxFileSize)
 	for lines.Scan() {
 		const pathField = 4
-		if fields := strings.Fields(lines.Text()); len(fields) > pathField && strings.Contains(fields[pathField], "bin/") {
+		fields := strings.Fields(lines.Text())
+		if len(fields) > pathField && strings.Contains(fields[pathField], "bin/") {
 			return true, nil
 		}
 	}
