@@ -47,7 +47,7 @@ func (*backupSetupCommand) Run(s *session) error {
 	bao := openbao.Connect(s.ctx)
 	// The machine of Keylime's servers has no bao command, and should keep no token.
 	if openbao.LacksToken(bao.Err()) && s.isInteractive() {
-		if bao, err = restore.LogIn(openbao.ConnectAnonymously(s.ctx), newTerminalOperator(s, false)); err != nil {
+		if bao, err = restore.LogIn(openbao.ConnectAnonymously(s.ctx), newTerminalOperator(s)); err != nil {
 			return err
 		}
 	}

@@ -3,12 +3,7 @@
 package main
 
 import (
-	"bufio"
-	"errors"
-	"fmt"
 	"io"
-	"os"
-	"strings"
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -80,7 +75,9 @@ func (c *restoreBeginCommand) Run(s *session) error {
 		return err
 	}
 	r.TokenFile = c.TokenFile
-	r.Operator = newTerminalOperator(s, c.Yes)
+	operator := newTerminalOperator(s)
+	operator.yes = c.Yes
+	r.Operator = operator
 	endpoint, err := r.Begin(s.ctx)
 	if err != nil || c.Rehearse {
 		return err
@@ -115,53 +112,5 @@ type restoreFinishCommand struct{}
 
 // Run ends the restore.
 func (*restoreFinishCommand) Run(s *session) error {
-	return restore.Finish(backup.Machine{}, openbao.Connect(s.ctx), newTerminalOperator(s, false))
+	return restore.Finish(backup.Machine{}, openbao.Connect(s.ctx), newTerminalOperator(s))
 }
-
-// terminalOperator implements [restore.Operator]. Without a terminal, it reads one answer per line.
-type terminalOperator struct {
-	*session
-	lines *bufio.Scanner
-	yes   bool
-}
-
-func newTerminalOperator(s *session, yes bool) *terminalOperator {
-	o := &terminalOperator{session: s, lines: bufio.NewScanner(s.stdin), yes: yes}
-	o.lines.Buffer(nil, maxInputLineLength)
-	return o
-}
-
-// Say prints one line.
-func (o *terminalOperator) Say(format string, args ...any) {
-	termsafe.Fprintf(o.stderr, "%s\n", fmt.Sprintf(format, args...))
-}
-
-// Ask reads one line.
-func (o *terminalOperator) Ask(question string) (string, error) {
-	termsafe.Fprintf(o.stderr, "%s: ", question)
-	line, err := scanLine(o.ctx, o.lines)
-	if !o.isInteractive() {
-		termsafe.Fprintf(o.stderr, "\n")
-	}
-	return strings.TrimSpace(line), err
-}
-
-// AskSecret reads one line without showing it.
-func (o *terminalOperator) AskSecret(question string) (string, error) {
-	if o.isInteractive() {
-		restoreEcho, err := disableEcho(int(o.stdin.(*os.File).Fd()))
-		if err != nil {
-			return "", err
-		}
-		defer restoreEcho()
-		defer termsafe.Fprintf(o.stderr, "\n")
-	}
-	secret, err := o.Ask(question + " (will be hidden)")
-	if err == nil && secret == "" {
-		return "", errors.New("the answer is empty")
-	}
-	return secret, err
-}
-
-// Confirm asks a question that needs a yes.
-func (o *terminalOperator) Confirm(question string) error { return o.confirm(o.yes, question) }

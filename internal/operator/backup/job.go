@@ -61,10 +61,11 @@ func (j Job) Run(ctx context.Context) (result Result, err error) {
 	}
 	manifest := &Manifest{Machine: j.Name, Time: j.Now.UTC().Truncate(time.Second)}
 	var snapshot []string
-	if keys == nil || keys.HasOpenBao || exists(j.Path(snapshotTokenFile)) {
+	if j.takesSnapshot(keys) {
 		path, err := j.saveSnapshot(manifest, keys)
 		if errors.Is(err, errSnapshotLacksKey) {
-			keys, archiveErr = nil, err
+			keys = nil // no restore could decrypt an archive
+			archiveErr = err
 		} else if err != nil {
 			return result, errors.Join(archiveErr, err)
 		}
@@ -84,6 +85,11 @@ func (j Job) Run(ctx context.Context) (result Result, err error) {
 	result.Copied = j.CopyProgram != ""
 	pruneErr := prune(j.Dir, j.Name, j.Now)
 	return result, errors.Join(archiveErr, pruneErr)
+}
+
+// takesSnapshot reports whether the job saves OpenBao's storage. Without keys, that is all that it can save.
+func (j Job) takesSnapshot(keys *machineKeys) bool {
+	return keys == nil || keys.HasOpenBao || exists(j.Path(snapshotTokenFile))
 }
 
 // errSnapshotLacksKey occurs after a restore of a snapshot from before the key.
@@ -113,12 +119,15 @@ func (j Job) saveSnapshot(manifest *Manifest, keys *machineKeys) (path string, e
 	if err != nil {
 		return "", err
 	}
-	if keys != nil && !facts.hasKey {
+	if keys == nil {
+		return path, nil
+	}
+	if !facts.hasKey {
 		return path, errhint.Errorf(setupHint, "%w", errSnapshotLacksKey)
 	}
-	if keys != nil && keys.HasOpenBao {
+	if keys.HasOpenBao {
 		manifest.OpenBao = &OpenBaoPart{SnapshotSHA256: facts.sha256, Seal: status.Seal}
-	} else if keys != nil {
+	} else {
 		manifest.LeftOut = append(manifest.LeftOut, "OpenBao's configuration, because "+ServerConfigFile+" names no Raft storage on this machine")
 	}
 	return path, nil
@@ -174,7 +183,8 @@ func (j Job) copyFiles(ctx context.Context, paths []string) error {
 	var failures []error
 	for _, path := range paths {
 		command := exec.CommandContext(ctx, j.CopyProgram, path)
-		command.Stdout, command.Stderr = j.Output, j.Output
+		command.Stdout = j.Output
+		command.Stderr = j.Output
 		command.WaitDelay = time.Second
 		// A background child of a program that has succeeded may keep its output open.
 		if err := command.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {

@@ -131,7 +131,8 @@ func (m Machine) SetUp(bao *openbao.Client) (isNew bool, err error) {
 	if err := bao.Err(); err != nil {
 		return false, err
 	}
-	return true, m.writeKeys(settings{Version: formatVersion, KeyID: id, Recipient: identity.Recipient().String(), HasOpenBao: wanted.HasOpenBao}, signer)
+	created := settings{Version: formatVersion, KeyID: id, Recipient: identity.Recipient().String(), HasOpenBao: wanted.HasOpenBao}
+	return true, m.writeKeys(created, signer)
 }
 
 // hasKeysFor reports whether the machine's keys match their record in OpenBao. Keys that cannot be read count

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -16,7 +15,6 @@ import (
 
 	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/errhint"
-	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const (
@@ -37,8 +35,9 @@ type keylimeServer struct {
 // keylimeServers returns the servers that the machine may run. Anything can start a server, so it is enough
 // that omen-agent has configured it, or that it has created its database.
 func (m Machine) keylimeServers() (servers []keylimeServer) {
+	databases := map[string]string{keylime.Verifier: VerifierDatabase, keylime.Registrar: registrarDatabase}
 	for _, profile := range keylime.Profiles() {
-		database, isServer := map[string]string{keylime.Verifier: VerifierDatabase, keylime.Registrar: registrarDatabase}[profile.Name]
+		database, isServer := databases[profile.Name]
 		if !isServer {
 			continue
 		}
@@ -106,7 +105,8 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 		}
 		url := settings.Get("database_url", "sqlite")
 		file, isFile := strings.CutPrefix(url, "sqlite:///")
-		switch inDataDir, isInDataDir := strings.CutPrefix(file, keylimeDataDir+"/"); {
+		inDataDir, isInDataDir := strings.CutPrefix(file, keylimeDataDir+"/")
+		switch {
 		case url == "sqlite":
 			file = filepath.Join(dir, server.database)
 		case !isFile:
@@ -130,25 +130,33 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 
 // KeylimeDataDir returns the directory of the host in which Keylime's servers keep their databases.
 func (m Machine) KeylimeDataDir(ctx context.Context) (string, error) {
-	const mountFormat = `{{range .Mounts}}{{if eq .Destination "` + keylimeDataDir + `"}}{{.Source}}{{end}}{{end}}`
 	quadlets, _ := filepath.Glob(m.Path(quadletDir + "/keylime_*.container")) // the pattern is valid
 	if len(quadlets) > 0 {
-		return run(ctx, "podman", "volume", "inspect", "--format", "{{.Mountpoint}}", "keylime")
+		return RunProgram(ctx, "podman", "volume", "inspect", "--format", "{{.Mountpoint}}", "keylime")
 	}
 	unit, err := readOptional(m.Path("/etc/systemd/system/keylime_verifier.service"))
-	if err != nil || !strings.Contains(string(unit), "docker compose") {
-		return m.Path(keylimeDataDir), err
-	}
-	project, err := run(ctx, "systemctl", "show", "--value", "--property=WorkingDirectory", "keylime_verifier.service")
 	if err != nil {
 		return "", err
 	}
-	containers, err := run(ctx, "docker", "ps", "--all", "--quiet", "--filter", "label=com.docker.compose.project.working_dir="+project)
+	if strings.Contains(string(unit), "docker compose") {
+		return composeDataDir(ctx)
+	}
+	return m.Path(keylimeDataDir), nil
+}
+
+// composeDataDir asks Docker for the volume of the project that keylime_verifier.service runs.
+func composeDataDir(ctx context.Context) (string, error) {
+	const mountFormat = `{{range .Mounts}}{{if eq .Destination "` + keylimeDataDir + `"}}{{.Source}}{{end}}{{end}}`
+	project, err := RunProgram(ctx, "systemctl", "show", "--value", "--property=WorkingDirectory", "keylime_verifier.service")
+	if err != nil {
+		return "", err
+	}
+	containers, err := RunProgram(ctx, "docker", "ps", "--all", "--quiet", "--filter", "label=com.docker.compose.project.working_dir="+project)
 	if err != nil {
 		return "", err
 	}
 	for container := range strings.FieldsSeq(containers) {
-		if dir, err := run(ctx, "docker", "inspect", "--format", mountFormat, container); dir != "" || err != nil {
+		if dir, err := RunProgram(ctx, "docker", "inspect", "--format", mountFormat, container); dir != "" || err != nil {
 			return dir, err
 		}
 	}
@@ -186,34 +194,4 @@ func (c *collector) addDatabase(ctx context.Context, name, source string) error 
 	}
 	_, err = io.Copy(c.files, file)
 	return err
-}
-
-// RunSQL runs statements on an SQLite database. It waits for a lock, and follows no symlink in the file's own
-// name, because the server's user owns the directory.
-func RunSQL(ctx context.Context, database, statements string, flags ...string) error {
-	dir, err := filepath.EvalSymlinks(filepath.Dir(database))
-	if err != nil {
-		return err
-	}
-	if _, err := exec.LookPath("sqlite3"); err != nil {
-		return errhint.Errorf("install the package sqlite3", "%w", err)
-	}
-	flags = append(flags, "-batch", "-bail", "-nofollow", "-init", os.DevNull, "-cmd", ".timeout 60000")
-	_, err = run(ctx, "sqlite3", append(flags, filepath.Join(dir, filepath.Base(database)), statements)...)
-	if err != nil {
-		return fmt.Errorf("%s: %w", database, err)
-	}
-	return nil
-}
-
-// run returns a program's output, without the final newline.
-func run(ctx context.Context, program string, args ...string) (string, error) {
-	var stderr strings.Builder
-	command := exec.CommandContext(ctx, program, args...)
-	command.Stderr = &stderr
-	output, err := command.Output()
-	if err != nil {
-		return "", termsafe.WithOutput(fmt.Errorf("%s: %w", program, err), stderr.String())
-	}
-	return strings.TrimSpace(string(output)), nil
 }

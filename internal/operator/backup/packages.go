@@ -63,7 +63,8 @@ func (c *collector) addSources(group Group, name string) error {
 	for _, match := range signedByPattern.FindAllStringSubmatch(text, -1) {
 		for key := range strings.FieldsFuncSeq(match[1]+match[2], isSeparator) {
 			info, err := os.Stat(c.Path(key))
-			if isFile := path.IsAbs(key) && err == nil && info.Mode().IsRegular(); !isFile { // a fingerprint, or a part of an inline key
+			isFile := path.IsAbs(key) && err == nil && info.Mode().IsRegular()
+			if !isFile { // a fingerprint, or a part of an inline key
 				continue
 			}
 			if err := c.addFile(SitePrograms, key, c.Path(key)); err != nil {

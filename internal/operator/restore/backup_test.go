@@ -30,7 +30,7 @@ func withCopyProgram(t *testing.T, job backup.Job, failingSuffix string) (_ back
 	job.CopyProgram = filepath.Join(t.TempDir(), "copy")
 	script := "#!/bin/sh\necho \"$1\" >>" + log + "\ncase $1 in *" + failingSuffix + ") exit 1;; esac\n"
 	// A parallel test's fork could hold a file that this process writes open, and then it would not run.
-	must.Get(run(t.Context(), "sh", "-c", `printf %s "$1" >"$0"; chmod +x "$0"`, job.CopyProgram, script))(t)
+	must.Get(backup.RunProgram(t.Context(), "sh", "-c", `printf %s "$1" >"$0"; chmod +x "$0"`, job.CopyProgram, script))(t)
 	return job, func() []string { return strings.Fields(string(must.Get(os.ReadFile(log))(t))) }
 }
 

@@ -42,7 +42,8 @@ func (r *Restore) findEndpoint() (Endpoint, error) {
 	if err != nil {
 		return endpoint, errhint.Errorf(listenerHint, "read the listener's certificate: %w", err)
 	}
-	switch api, err := url.Parse(config.APIAddress); {
+	api, err := url.Parse(config.APIAddress)
+	switch {
 	case err == nil && leaf.VerifyHostname(api.Hostname()) == nil:
 		endpoint.ServerName = api.Hostname()
 	case len(leaf.DNSNames) > 0:
@@ -73,11 +74,11 @@ func readLeaf(path string) (*x509.Certificate, error) {
 func awaitListener(bao *openbao.Client) error {
 	var invalid error
 	err := await(bao, "respond on loopback", func(bao *openbao.Client) bool {
-		responds := bao.SealStatus().Seal != ""
+		hasResponded := responds(bao)
 		if errors.As(bao.Err(), new(*tls.CertificateVerificationError)) {
 			invalid = bao.Err()
 		}
-		return responds || invalid != nil
+		return hasResponded || invalid != nil
 	})
 	if err = errors.Join(err, invalid); err != nil {
 		return errhint.Errorf(listenerHint, "%w", err)

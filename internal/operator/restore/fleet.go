@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/admin"
+	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/util/lists"
@@ -35,12 +36,8 @@ func (r *Restore) updateFleets(ctx context.Context, bao *openbao.Client) error {
 			continue
 		}
 		r.progress.Namespaces = lists.Union(r.progress.Namespaces, namespace)
-		if r.progress.Manifest.OpenBao != nil {
-			if err := r.usePlugin(fleet); err != nil {
-				return err
-			}
-			// The snapshot's last poll would count as current for some minutes.
-			fleet.Apply(openbao.Delete(fleet.AuthPath + "/keylime"))
+		if err := r.adaptRestoredFleet(fleet); err != nil {
+			return err
 		}
 		name := r.findOwnHost(fleet)
 		if err := fleet.Err(); err != nil {
@@ -59,7 +56,11 @@ func (r *Restore) updateFleets(ctx context.Context, bao *openbao.Client) error {
 	return r.progress.save(r.Machine)
 }
 
-func (r *Restore) usePlugin(fleet *openbao.Client) error {
+// adaptRestoredFleet makes a fleet from the snapshot use the installed plugin, and forget its last poll.
+func (r *Restore) adaptRestoredFleet(fleet *openbao.Client) error {
+	if r.progress.Manifest.OpenBao == nil {
+		return nil
+	}
 	plan := setup.UsePlugin(fleet)
 	for _, step := range plan.Steps {
 		r.Operator.Say("The snapshot has another plugin version: %s.", step.Description)
@@ -67,6 +68,8 @@ func (r *Restore) usePlugin(fleet *openbao.Client) error {
 	if err := plan.Execute(); err != nil {
 		return fmt.Errorf("load the plugin: %w", err)
 	}
+	// The snapshot's last poll would count as current for some minutes.
+	fleet.Apply(openbao.Delete(fleet.AuthPath + "/keylime"))
 	return nil
 }
 
@@ -86,7 +89,7 @@ func (r *Restore) findOwnHost(fleet *openbao.Client) string {
 
 func (r *Restore) replaceTPM(ctx context.Context, fleet *openbao.Client, name string) error {
 	r.Operator.Say("Reading this machine's TPM. If it stores no EK certificate, this can take two minutes.")
-	output, err := run(ctx, "omen-agent", "identity", "--output", "json")
+	output, err := backup.RunProgram(ctx, "omen-agent", "identity", "--output", "json")
 	if errors.Is(err, exec.ErrNotFound) {
 		r.note(`The host %s still has its old TPM, because omen-agent is not installed. Give it the new TPM with "omen replace-tpm".`, name)
 		return nil
@@ -97,7 +100,7 @@ func (r *Restore) replaceTPM(ctx context.Context, fleet *openbao.Client, name st
 	var identity struct {
 		TPM attest.TPMID `json:"tpm_id"`
 	}
-	if err := json.Unmarshal(output, &identity); err != nil {
+	if err := json.Unmarshal([]byte(output), &identity); err != nil {
 		return fmt.Errorf("read the output of omen-agent identity: %w", err)
 	}
 	plan := admin.ReplaceTPM(fleet, name, string(identity.TPM))

@@ -28,8 +28,11 @@ const pauseHostPolicies = `UPDATE verifiermain SET operational_state = 7, last_e
 // the second time.
 func PlaceKeylime(ctx context.Context, m backup.Machine) error {
 	p, err := requireProgress(m)
-	if err != nil || p.HasKeylime || p.Manifest.Keylime == nil {
+	if err != nil {
 		return err
+	}
+	if p.HasKeylime || p.Manifest.Keylime == nil {
+		return nil
 	}
 	if err := placeGroup(m, backup.KeylimeSettings, m.Path("/")); err != nil {
 		return err

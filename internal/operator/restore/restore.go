@@ -84,16 +84,15 @@ func (r *Restore) prepare(ctx context.Context) error {
 	if err := os.MkdirAll(r.Path(stateDir), 0o711); err != nil {
 		return err
 	}
+	open := r.openSnapshot
 	if r.Backup.SnapshotPath == "" {
-		live, _, err := r.logIn(r.ConnectToLive())
-		if err != nil {
-			return err
-		}
-		if err := r.decrypt(live); err != nil {
-			return err
-		}
-	} else if err := r.openSnapshot(ctx); err != nil || r.IsRehearsal {
+		open = r.openWithLiveServer
+	}
+	if err := open(ctx); err != nil {
 		return err
+	}
+	if r.IsRehearsal {
+		return nil
 	}
 	if err := r.checkDataDir(); err != nil {
 		return err
@@ -104,6 +103,15 @@ func (r *Restore) prepare(ctx context.Context) error {
 	}
 	r.progress = &progress{Version: progressVersion, BackupID: r.Backup.ID(), Manifest: r.Backup.Manifest, Started: time.Now()}
 	return r.progress.save(r.Machine)
+}
+
+// openWithLiveServer decrypts the archive of a machine without OpenBao.
+func (r *Restore) openWithLiveServer(context.Context) error {
+	live, _, err := r.logIn(r.ConnectToLive())
+	if err != nil {
+		return err
+	}
+	return r.decrypt(live)
 }
 
 // openSnapshot fills loadedData, and checks the operator's secrets and the archive with a copy of that storage.
@@ -151,7 +159,7 @@ func (r *Restore) loadSnapshot(ctx context.Context, server *stagingServer, empty
 		return server.explain(err)
 	}
 	server.stop()
-	_, err := run(ctx, "cp", "--archive", "--reflink=auto", server.dataDir(), r.Path(loadedData))
+	_, err := backup.RunProgram(ctx, "cp", "--archive", "--reflink=auto", server.dataDir(), r.Path(loadedData))
 	return err
 }
 
@@ -227,11 +235,11 @@ func (r *Restore) connect(ctx context.Context) (*openbao.Client, Endpoint, error
 
 // StartService enables and starts openbao.service.
 func StartService(ctx context.Context) error {
-	if _, err := run(ctx, "systemctl", "daemon-reload"); err != nil {
+	if _, err := backup.RunProgram(ctx, "systemctl", "daemon-reload"); err != nil {
 		return err
 	}
-	_, _ = run(ctx, "systemctl", "reset-failed", "openbao.service") // fails if the unit has never run
-	if _, err := run(ctx, "systemctl", "enable", "--now", "openbao.service"); err != nil {
+	_, _ = backup.RunProgram(ctx, "systemctl", "reset-failed", "openbao.service") // fails if the unit has never run
+	if _, err := backup.RunProgram(ctx, "systemctl", "enable", "--now", "openbao.service"); err != nil {
 		return fmt.Errorf("start OpenBao with the restored %s: %w", backup.ServerConfigFile, err)
 	}
 	return nil

@@ -16,7 +16,8 @@ import (
 // because it may belong to another release, and apt stops if two files disagree about one source.
 func (r *Restore) placeAptSources() error {
 	return eachEntry(r.Machine, backup.AptSources, func(name string, header *tar.Header, content io.Reader) error {
-		if extension := path.Ext(name); header.Typeflag != tar.TypeReg || (extension != ".list" && extension != ".sources") {
+		isSourceFile := path.Ext(name) == ".list" || path.Ext(name) == ".sources"
+		if header.Typeflag != tar.TypeReg || !isSourceFile {
 			return nil
 		}
 		saved, err := io.ReadAll(content)

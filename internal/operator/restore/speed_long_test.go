@@ -42,7 +42,7 @@ func (s *site) runBaseline(t *testing.T, verb, dir string) {
 	if output, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, output)
 	}
-	must.Get(run(t.Context(), "cp", s.Path(verifierFile), s.Path("/var/lib/keylime/reg_data.sqlite"), dir))(t)
+	must.Get(backup.RunProgram(t.Context(), "cp", s.Path(verifierFile), s.Path("/var/lib/keylime/reg_data.sqlite"), dir))(t)
 }
 
 func timed(work func()) time.Duration {

@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/sleep"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -67,7 +68,7 @@ exec setpriv --reuid="$0" --regid="$(id -g "$0")" --clear-groups --no-new-privs 
 func (r *Restore) stagingAuditDirs() []string {
 	config, _ := r.readServerConfig() // only a plain snapshot may depend on it, and checkDataDir reports an error
 	dirs := slices.Concat([]string{defaultAuditDir}, r.Backup.Manifest.OpenBao.AuditDirs, config.AuditDirs)
-	return slices.DeleteFunc(dirs, func(dir string) bool { return dir != filepath.Clean(dir) || !strings.HasPrefix(dir, "/var/log/") })
+	return lists.Filter(dirs, func(dir string) bool { return dir == filepath.Clean(dir) && strings.HasPrefix(dir, "/var/log/") })
 }
 
 func (r *Restore) newStagingServer() (*stagingServer, error) {
@@ -99,7 +100,8 @@ func (s *stagingServer) start(ctx context.Context) (*openbao.Client, error) {
 	process := exec.CommandContext(ctx, "unshare", append([]string{"--net", "--mount", "sh", "-ec", stagingScript}, s.args...)...)
 	process.Dir = s.dir
 	process.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
-	process.Stdout, process.Stderr = log, log
+	process.Stdout = log
+	process.Stderr = log
 	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // it gets no terminal, and its plugin stops with it
 	if err := process.Start(); err != nil {
 		return nil, fmt.Errorf("start a temporary OpenBao: %w", err)
@@ -113,7 +115,8 @@ func (s *stagingServer) start(ctx context.Context) (*openbao.Client, error) {
 	}()
 	bao := openbao.ConnectOnSocket(ctx, filepath.Join(s.dir, "socket"))
 	context.AfterFunc(running, func() { bao.Failf("", "the temporary OpenBao has exited") })
-	return bao, s.explain(await(bao, "respond", func(bao *openbao.Client) bool { return bao.SealStatus().Seal != "" }))
+	err = await(bao, "respond", responds)
+	return bao, s.explain(err)
 }
 
 // startEmpty starts, initializes and unseals the server, because only then does OpenBao accept a snapshot. The
@@ -165,6 +168,8 @@ func (s *stagingServer) explain(err error) error {
 	return termsafe.WithOutput(err, strings.Join(lines[max(0, len(lines)-4):], "\n"))
 }
 
+func responds(bao *openbao.Client) bool { return bao.SealStatus().Seal != "" }
+
 // await waits until OpenBao reaches a state. A failed request does not end the wait.
 func await(bao *openbao.Client, verb string, isReached func(*openbao.Client) bool) error {
 	ctx, cancel := context.WithTimeout(bao.Context(), serverTimeout)
@@ -198,16 +203,4 @@ func chown(userName string, paths ...string) error {
 		}
 	}
 	return nil
-}
-
-// run runs a program, and adds its output to an error.
-func run(ctx context.Context, program string, args ...string) ([]byte, error) {
-	var stderr strings.Builder
-	command := exec.CommandContext(ctx, program, args...)
-	command.Stderr = &stderr
-	output, err := command.Output()
-	if err != nil {
-		return nil, termsafe.WithOutput(fmt.Errorf("%s: %w", termsafe.Command(command.Args...), err), stderr.String())
-	}
-	return output, nil
 }

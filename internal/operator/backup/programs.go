@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"funlab.casa/omen/internal/util/errhint"
+	"funlab.casa/omen/internal/util/sysquery"
+)
+
+// RunProgram returns a program's output, without the final newline. An error includes its standard error.
+func RunProgram(ctx context.Context, program string, args ...string) (string, error) {
+	output, err := sysquery.Output(exec.CommandContext(ctx, program, args...))
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", program, err)
+	}
+	return strings.TrimSpace(string(output)), nil
+}
+
+// RunSQL runs statements on an SQLite database. It waits for a lock, and follows no symlink in the file's own
+// name, because the server's user owns the directory.
+func RunSQL(ctx context.Context, database, statements string, flags ...string) error {
+	dir, err := filepath.EvalSymlinks(filepath.Dir(database))
+	if err != nil {
+		return err
+	}
+	if _, err := exec.LookPath("sqlite3"); err != nil {
+		return errhint.Errorf("install the package sqlite3", "%w", err)
+	}
+	flags = append(flags, "-batch", "-bail", "-nofollow", "-init", os.DevNull, "-cmd", ".timeout 60000")
+	_, err = RunProgram(ctx, "sqlite3", append(flags, filepath.Join(dir, filepath.Base(database)), statements)...)
+	if err != nil {
+		return fmt.Errorf("%s: %w", database, err)
+	}
+	return nil
+}

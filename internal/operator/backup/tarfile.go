@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"archive/tar"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+
+	"funlab.casa/omen/internal/keylime"
+	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/safefs"
+)
+
+// addTree adds a file, or a directory with all its files, if it exists. skip may be nil.
+func (c *collector) addTree(group Group, name string, skip func(name string) bool) error {
+	return c.addTreeFrom(group, name, c.Path(name), skip)
+}
+
+// addTreeFrom saves the content of a symlink to a file, but does not enter a symlink to a directory below source.
+func (c *collector) addTreeFrom(group Group, name, source string, skip func(name string) bool) error {
+	info, err := os.Stat(source)
+	if err != nil {
+		return safefs.IgnoreNotExist(err)
+	}
+	if info.Mode().IsRegular() {
+		return c.addFile(group, name, source)
+	}
+	if !info.IsDir() {
+		return nil
+	}
+	entries, err := os.ReadDir(source)
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		child := path.Join(name, entry.Name())
+		childSource := filepath.Join(source, entry.Name())
+		isSkipped := skip != nil && skip(child)
+		if isSkipped || isSymlinkToDirectory(entry, childSource) {
+			continue
+		}
+		if err := c.addTreeFrom(group, child, childSource, skip); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isSymlinkToDirectory(entry fs.DirEntry, path string) bool {
+	info, err := os.Stat(path)
+	return entry.Type() == fs.ModeSymlink && err == nil && info.IsDir()
+}
+
+// addFile adds the file at source under name, after its directory.
+func (c *collector) addFile(group Group, name, source string) error {
+	if !path.IsAbs(name) {
+		return fmt.Errorf("the path %s is relative", name)
+	}
+	content, err := safefs.ReadFile(source, maxFileSize)
+	if err != nil {
+		return err
+	}
+	if keylime.IsManaged(content) { // omen-agent writes it again, together with the certificates that it names
+		return nil
+	}
+	if isSSHKey(source, content) {
+		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which has an SSH key")
+		return nil
+	}
+	if c.mayBeSSHKey(name, source, content) {
+		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which may be an SSH key, because it has no certificate and no server's configuration names it")
+		return nil
+	}
+	if err := c.addEntry(group, path.Dir(name), filepath.Dir(source), nil); err != nil {
+		return err
+	}
+	return c.addEntry(group, name, source, content)
+}
+
+// addEntry adds one file or directory with the owner and mode of source, unless the archive has it already.
+func (c *collector) addEntry(group Group, name, source string, content []byte) error {
+	header, err := newHeader(group, name, source)
+	if err != nil {
+		return err
+	}
+	return c.writeEntry(header, content)
+}
+
+func (c *collector) writeEntry(header *tar.Header, content []byte) error {
+	if c.added[header.Name] {
+		return nil
+	}
+	c.added[header.Name] = true
+	header.Size = int64(len(content))
+	if err := c.files.WriteHeader(header); err != nil {
+		return err
+	}
+	_, err := c.files.Write(content)
+	return err
+}
+
+func newHeader(group Group, name, source string) (*tar.Header, error) {
+	info, err := os.Stat(source)
+	if err != nil {
+		return nil, err
+	}
+	header, err := tar.FileInfoHeader(info, "")
+	if err != nil {
+		return nil, err
+	}
+	header.Name = string(group) + path.Clean(name)
+	return header, nil
+}
