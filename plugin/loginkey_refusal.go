@@ -79,7 +79,8 @@ func (b *backend) noteLoginKeyRefusal(a *admission, record loginKeyRecord, p pro
 	defer b.stats.mu.Unlock()
 	hadOtherKey := b.recentRefusal(a.tpmID, record).HadOtherKey || p.request.LoginKey != ""
 	if stored := record.Refusal; now.Sub(stored.At) >= refusalWriteInterval {
-		record.Refusal = storedRefusal{At: now, HadOtherKey: hadOtherKey, UsedAfterOtherKey: stored.UsedAfterOtherKey && stored.mayBeRecent(now)}
+		usedAfterOtherKey := stored.UsedAfterOtherKey && stored.mayBeRecent(now)
+		record.Refusal = storedRefusal{At: now, HadOtherKey: hadOtherKey, UsedAfterOtherKey: usedAfterOtherKey}
 		a.addAuditWrite(writeOfLoginKey(a.hostName, record))
 	}
 	b.stats.loginKeyRefusals.Add(a.tpmID, latestRefusal{required: record.Public, at: now, hadOtherKey: hadOtherKey})

@@ -11,7 +11,7 @@ umask 077
 case ${OMEN_AUDIT_LOG_MB-} in
 '')
 	limit=$(($(stat --file-system --format='%b * %S' .) / 10))
-	[ "$limit" -gt 0 ] && [ "$limit" -lt $((1024 << 20)) ] || limit=$((1024 << 20))
+	if [ "$limit" -le 0 ] || [ "$limit" -gt $((1024 << 20)) ]; then limit=$((1024 << 20)); fi
 	;;
 0* | *[!0-9]* | ??????????*)
 	echo "OMEN_AUDIT_LOG_MB must be a number from 1 to 999999999" >&2

@@ -52,12 +52,18 @@ check_arguments() {
 
 call_bao() { "$@"; }
 
+# others_can_change PATH succeeds if another user owns the path, or may write to it and it lacks the sticky bit.
+others_can_change() {
+	[ -n "$(find -H "$1" -maxdepth 0 \( ! -user root -o ! -perm -1000 \( -perm -0002 -o -perm -0020 ! -group root \) \))" ]
+}
+
 # check_owners PATH ends the command if a user other than root can change the path, or a directory above it.
 check_owners() {
 	part=$1
 	while [ -n "$part" ]; do
-		[ -z "$(find -H "$part" -maxdepth 0 \( ! -user root -o ! -perm -1000 \( -perm -0002 -o -perm -0020 ! -group root \) \))" ] ||
+		if others_can_change "$part"; then
 			die "the timers run $1 as root, but another user can change $part" "keep the program in a directory that only root can change, such as /usr/local/bin"
+		fi
 		part=${part%/*}
 	done
 }
@@ -138,8 +144,14 @@ set_copy() {
 run() {
 	exec 9>/run/omen-setup.lock
 	flock --nonblock 9 || die "another omen-setup is running"
-	if [ -n "$alert" ]; then find_program "$alert"; alert=$program; fi
-	if [ -n "$copy" ]; then find_program "$copy"; copy=$program; fi
+	if [ -n "$alert" ]; then
+		find_program "$alert"
+		alert=$program
+	fi
+	if [ -n "$copy" ]; then
+		find_program "$copy"
+		copy=$program
+	fi
 	# sudo drops the variables of the profile.
 	# shellcheck source=/dev/null
 	if [ -z "${BAO_ADDR-}${VAULT_ADDR-}" ] && [ -e "$profile" ]; then . "$profile"; fi

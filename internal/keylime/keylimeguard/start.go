@@ -124,7 +124,8 @@ func describeUnit(name string, launch service.Launch) (Start, error) {
 	agent := Agent{Root: "/", Name: name, Programs: launch.Programs, EnvironmentFiles: launch.EnvironmentFiles}
 	isConfiguredAgent := launch.Spec.PinFile != ""
 	hasPins := slices.ContainsFunc(launch.DropIns, func(file string) bool { return path.Base(file) == DropInName })
-	if !isConfiguredAgent && !hasPins && !agent.IsDirect() && !slices.Contains(UsualUnits(), name) {
+	isAgent := isConfiguredAgent || hasPins || agent.IsDirect() || slices.Contains(UsualUnits(), name)
+	if !isAgent {
 		return describeOtherUnit(launch), nil
 	}
 	var err error
@@ -139,7 +140,8 @@ func describeUnit(name string, launch service.Launch) (Start, error) {
 func describeOtherUnit(launch service.Launch) Start {
 	runsScript := strings.Contains(launch.PreCommands, "/usr/share/omen/keylime/check-files.sh")
 	namesGuide := slices.ContainsFunc(launch.Documentation, func(url string) bool { return strings.Contains(url, "/keylime-containers.") })
-	if !runsScript && !namesGuide {
+	isContainerUnit := runsScript || namesGuide
+	if !isContainerUnit {
 		return Start{}
 	}
 	start := Start{isContainer: true}

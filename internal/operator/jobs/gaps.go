@@ -32,7 +32,8 @@ var (
 // FindGaps returns no gaps unless omen-setup has set up this machine, and this user can read its settings.
 func FindGaps(ctx context.Context) (Gaps, error) {
 	config, _ := os.ReadFile(openBaoConfig) // most machines lack the file
-	if !setupComment.Match(config) && !exists(backupConfig) && !hasKeylimeFromSetup() {
+	isFromSetup := setupComment.Match(config) || exists(backupConfig) || hasKeylimeFromSetup()
+	if !isFromSetup {
 		return Gaps{}, nil
 	}
 	status, err := readSettings(statusSettings)
@@ -56,7 +57,8 @@ func FindGaps(ctx context.Context) (Gaps, error) {
 	}
 	if isOn(openBaoUnit) {
 		gaps.Alert = status["OMEN_ALERT"] == "" || !isOn(statusTimer)
-		gaps.AutoUnseal = !isOn(autoUnsealUnit) && !sealBlock.Match(config)
+		unsealsItself := isOn(autoUnsealUnit) || sealBlock.Match(config)
+		gaps.AutoUnseal = !unsealsItself
 	}
 	return gaps, nil
 }

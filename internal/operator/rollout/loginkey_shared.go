@@ -35,12 +35,13 @@ func (a *applier) recordOwnKey(bao *openbao.Client, h *fleet.Host, name string, 
 		return nil
 	}
 	// The host must not lose its key unless the token may record another.
-	if !bao.IfAllowed(func(bao *openbao.Client) { bao.Apply(a.defaultKeyChange(name, identity)) }) && bao.Err() == nil {
-		r.Notes = append(r.Notes, "this token may not replace the login key, which "+owner+" also has")
-		return nil
-	}
+	isAllowed := bao.IfAllowed(func(bao *openbao.Client) { bao.Apply(a.defaultKeyChange(name, identity)) })
 	if err := bao.Err(); err != nil {
 		return err
+	}
+	if !isAllowed {
+		r.Notes = append(r.Notes, "this token may not replace the login key, which "+owner+" also has")
+		return nil
 	}
 	if own := a.replaceSharedKey(bao, h, identity, r); own != nil {
 		bao.Apply(a.defaultKeyChange(name, own))
