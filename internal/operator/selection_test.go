@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -33,7 +34,19 @@ import (
 )
 
 // trafficMeter counts the requests of a client, and the bytes of the responses.
-type trafficMeter struct{ requests, bytes atomic.Int64 }
+type trafficMeter struct {
+	requests, bytes atomic.Int64
+
+	mu    sync.Mutex
+	paths []string // of all requests so far
+}
+
+// count returns the number of requests so far whose path contains part.
+func (m *trafficMeter) count(part string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(lists.Filter(m.paths, func(path string) bool { return strings.Contains(path, part) }))
+}
 
 type traffic struct{ requests, bytes int64 }
 
@@ -57,6 +70,9 @@ func connectViaMeter(t *testing.T) (*openbao.Client, *trafficMeter) {
 		response := httptest.NewRecorder()
 		r.Header.Del("Accept-Encoding")
 		forward.ServeHTTP(response, r)
+		m.mu.Lock()
+		m.paths = append(m.paths, r.URL.Path)
+		m.mu.Unlock()
 		m.requests.Add(1)
 		m.bytes.Add(int64(response.Body.Len()))
 		w.WriteHeader(response.Code)

@@ -3,6 +3,7 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,9 @@ import (
 // deadline. It does not wait for a quarantined or disabled host, or for the hosts in [planner.Diff.NeedCommand].
 // If diff is not nil, it serves as the result of the first poll.
 //
+// The polls take PKI roles and certificates from a cache. The last poll of a wait reads all of them again,
+// because the caller relies on its result.
+//
 // WaitForSync returns the last diff and the hosts that are still out of sync. The hints in that
 // diff include the full join command.
 func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline time.Time, skipHosts []string) (_ *planner.Diff, outOfSync []string) {
@@ -28,12 +32,11 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline ti
 	r.Options.NamedHosts = nil // otherwise a pending attestation would appear as another planned reset
 	watch := pollWatch{since: time.Now()}
 	isWaiting := watch.since.Before(deadline)
-	if isWaiting {
-		r.Cache = nil // the caller relies on the result, however long the wait takes
-	}
 	affected := r.affectedAttestations()
 	for {
 		start := time.Now()
+		mayBeStale := isWaiting && diff == nil && r.Cache != nil
+		r.Cache = cmp.Or(r.Cache, new(snapshot.PlanCache))
 		if diff == nil {
 			_, diff = r.compare(bao, snapshot.PlanQuery{Hosts: r.OnlyHosts, SkipOtherRoles: true})
 		}
@@ -47,11 +50,17 @@ func WaitForSync(bao *openbao.Client, r Rollout, diff *planner.Diff, deadline ti
 		// Poll less often if the comparison is slow, as it is for a large fleet.
 		delay := min(max(2*time.Second, 2*time.Since(start)), time.Until(deadline))
 		mayStillSync := lists.Subtract(outOfSync, slices.Concat(diff.Blocked, diff.NeedCommand)...)
-		if len(mayStillSync) == 0 || delay <= 0 {
+		isOver := len(mayStillSync) == 0 || delay <= 0
+		if bao.Err() != nil || (isOver && !mayBeStale) {
 			break
 		}
-		if bao.Err() != nil || !sleep.For(bao.Context(), delay) {
-			break
+		if isOver {
+			r.Cache = nil
+		} else {
+			r.Cache.ForgetHosts(changedHosts(diff)) // another operator may correct their roles
+			if !sleep.For(bao.Context(), delay) {
+				break
+			}
 		}
 		diff = nil
 	}
