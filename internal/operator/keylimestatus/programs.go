@@ -57,7 +57,9 @@ const (
 	notCheckedPrefix = "programs are not checked: "
 	notUpdatedPrefix = "the host's policy does not follow its packages: "
 	resolvingDetail  = "the tenant's host is downloading and checking the host's packages"
+	oldAgentDetail   = "the host's omen-agent is too old"
 
+	oldAgentHint      = "Upgrade omen-agent on the host."
 	tenantJournalHint = "On the tenant's host, the journals of omen-agent.service and omen-agent-packages.service have the details."
 	seeProgramsHint   = `See "Check a host's programs" in /usr/share/doc/omen/docs/keylime.md.`
 	seeStraysHint     = `See "Allow programs that are in no package" in /usr/share/doc/omen/docs/keylime.md.`
@@ -84,7 +86,7 @@ func (index *Attestations) ExplainPrograms(a *Attestation, host string, r *repor
 	p := &Programs{Stage: answer.Stage, Additions: record.Settings.Additions()}
 	a.Programs = p
 	if answer.Stage == keylimestate.StageChecked {
-		p.explainChecked(a, answer)
+		p.explainChecked(a, answer, r)
 		return
 	}
 	p.explainNextStep(answer, record.ListDigest, r)
@@ -112,10 +114,14 @@ func (p *Programs) explainNextStep(answer keylimestate.Programs, listDigest stri
 	}
 }
 
-func (p *Programs) explainChecked(a *Attestation, answer keylimestate.Programs) {
+func (p *Programs) explainChecked(a *Attestation, answer keylimestate.Programs, r *report.Report) {
 	switch {
 	case a.State == keylimestate.Attested && a.Detail == "" && !keylimestate.IsHostPolicy(a.Policy):
 		p.wait(notCheckedPrefix + "the verifier does not apply the host's own policy yet")
+	case r != nil && r.PackageManager == "": // a downgrade has removed the hooks
+		p.ask(notUpdatedPrefix+oldAgentDetail, oldAgentHint)
+	case answer.Detail != "" && len(answer.Refused) > 0:
+		p.ask(notUpdatedPrefix+answer.Detail, p.unresolvedHint()+"\n"+tenantJournalHint)
 	case answer.Detail != "":
 		p.ask(notUpdatedPrefix+answer.Detail, tenantJournalHint)
 	}
@@ -130,7 +136,7 @@ func (p *Programs) explainHost(r *report.Report, stage keylimestate.Stage) bool 
 	}
 	switch {
 	case r.PackageManager == "":
-		p.ask("the host's omen-agent is too old", "Upgrade omen-agent on the host.")
+		p.ask(oldAgentDetail, oldAgentHint)
 	case r.PackageManager != report.Apt:
 		p.ask("the host does not use apt", "Set attest_programs = false for the host in the fleet file.")
 	case r.Programs == report.ProgramsReboot:

@@ -52,6 +52,10 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 			r.Programs = state
 		}
 	}
+	downgraded := func(record *keylimestate.Record, r *report.Report) {
+		withPolicy("omen-host-a")(record, r)
+		*r = report.Report{}
+	}
 	resolving := answer{Stage: keylimestate.StageResolving}
 	unlisted := answer{Stage: keylimestate.StageUnlisted, Paths: []string{"/etc/cron.weekly/x", "/opt/a\nb"}, PathCount: 5}
 	unresolved := answer{Stage: keylimestate.StageUnresolved, RefusedCount: 1, Refused: []keylimestate.Refusal{
@@ -87,6 +91,8 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 		{answer{Stage: keylimestate.StageBlocked, Detail: "the additions are signed"}, nil, "not checked: the additions are signed", false},
 		{answer{Stage: keylimestate.StageBlocked, Detail: "x", Assigned: true}, withPolicy("omen-host-a"), "does not follow its packages: x", false},
 		{answer{Stage: keylimestate.StageChecked, Detail: "x"}, withPolicy("omen-host-a"), "does not follow its packages: x", false},
+		{answer{Stage: keylimestate.StageChecked, Detail: "x", Refused: unresolved.Refused}, withPolicy("omen-host-a"), "add omen-local FILE.deb", false},
+		{answer{Stage: keylimestate.StageChecked}, downgraded, "does not follow its packages: the host's omen-agent is too old", false},
 		{answer{Stage: keylimestate.StageChecked}, nil, "does not apply the host's own policy", true},
 	} {
 		p := explain(c.answer, c.change).Programs
