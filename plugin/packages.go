@@ -70,12 +70,9 @@ func (b *backend) storePackageList(ctx context.Context, s logical.Storage, name,
 	})
 }
 
-// setAttestsPrograms must precede a change of the Keylime settings. The caller must store h.
-func (h *host) setAttestsPrograms(ctx context.Context, s logical.Storage, name string, on bool) error {
-	h.AttestsPrograms = on
-	if on {
-		return nil
-	}
+// endPrograms must precede the change of the Keylime settings that turns attest_programs off. The caller must store h.
+func (h *host) endPrograms(ctx context.Context, s logical.Storage, name string) error {
+	h.AttestsPrograms = false
 	return deletePackageListAndAnswer(ctx, s, name)
 }
 

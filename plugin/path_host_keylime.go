@@ -57,7 +57,9 @@ func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request
 	}
 	name := d.Get("name").(string)
 	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {
-		if err := h.setAttestsPrograms(ctx, s, name, settings.Programs); err != nil {
+		if settings.Programs {
+			h.AttestsPrograms = true
+		} else if err := h.endPrograms(ctx, s, name); err != nil {
 			return err
 		}
 		return editKeylimeRecord(ctx, s, name, func(record *keylimestate.Record) {
@@ -73,7 +75,7 @@ func (b *backend) deleteKeylimeSettings(ctx context.Context, req *logical.Reques
 	name := d.Get("name").(string)
 	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {
 		h.RequireAttestation = nil
-		if err := h.setAttestsPrograms(ctx, s, name, false); err != nil {
+		if err := h.endPrograms(ctx, s, name); err != nil {
 			return err
 		}
 		return editKeylimeRecord(ctx, s, name, func(record *keylimestate.Record) { record.Settings = nil })

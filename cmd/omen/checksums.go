@@ -3,8 +3,6 @@
 package main
 
 import (
-	"slices"
-
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/remote"
@@ -30,7 +28,7 @@ func (s *session) saveChecksums(file *fleet.Fleet, packages []*remote.Package) {
 
 // listChecksums returns the value of [planner.Options.SavedChecksums].
 func listChecksums(file *fleet.Fleet) ([]planner.SavedChecksums, error) {
-	if !slices.ContainsFunc(file.Hosts, func(h *fleet.Host) bool { return h.AttestPrograms }) {
+	if !file.AttestsPrograms() {
 		return nil, nil
 	}
 	return tenanthost.DefaultChecksumStore().List()

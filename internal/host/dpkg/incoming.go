@@ -4,10 +4,7 @@ package dpkg
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
-	"io"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -17,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/shared/packagelist"
 )
 
@@ -50,14 +48,7 @@ func hashFile(path string) (string, error) {
 	if !info.Mode().IsRegular() { // reading a pipe would leave nothing for dpkg
 		return "", fmt.Errorf("%s is not a regular file", path)
 	}
-	file, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer file.Close()
-	hash := sha256.New()
-	_, err = io.Copy(hash, file)
-	return hex.EncodeToString(hash.Sum(nil)), err
+	return allowlist.HashFile(path)
 }
 
 // Downloaded returns the packages in apt's cache that the current run of apt may install later.

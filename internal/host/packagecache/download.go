@@ -6,10 +6,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"slices"
@@ -137,16 +135,11 @@ func checkFreeSpace(dir string, size int64) error {
 
 // verify checks a file against the SHA-256 from the signed index.
 func verify(path, want string) error {
-	file, err := os.Open(path)
+	got, err := allowlist.HashFile(path)
 	if err != nil {
 		return err
 	}
-	defer file.Close()
-	hash := sha256.New()
-	if _, err := io.Copy(hash, file); err != nil {
-		return err
-	}
-	if fmt.Sprintf("%x", hash.Sum(nil)) != want {
+	if got != want {
 		return errors.New("the file's SHA-256 differs from the signed index")
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/shared/packagelist"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -147,10 +148,7 @@ func (s *indexStanza) addLine(line string) {
 	case "architecture":
 		s.Architecture = value
 	case "version":
-		s.Version = value
-		if strings.Count(value, ":") == 1 {
-			s.Version = strings.TrimPrefix(value, "0:") // dpkg omits this epoch
-		}
+		s.Version = allowlist.InstalledVersion(value)
 	case "sha256":
 		s.SHA256 = strings.ToLower(value)
 	case "filename":

@@ -68,7 +68,7 @@ func (d *Deb) readControlArchive(archive io.Reader) error {
 	}
 	d.Name = strings.ToLower(fields["package"])
 	d.Architecture = fields["architecture"]
-	d.Version = installedVersion(fields["version"])
+	d.Version = InstalledVersion(fields["version"])
 	if d.Name == "" || d.Architecture == "" {
 		return errors.New("the package has no name or no architecture")
 	}
@@ -97,8 +97,8 @@ func parseControl(text string) map[string]string {
 	return fields
 }
 
-// installedVersion returns a version as dpkg lists it, which is without a needless epoch of zero.
-func installedVersion(version string) string {
+// InstalledVersion returns a version as dpkg lists it, which is without a needless epoch of zero.
+func InstalledVersion(version string) string {
 	if rest, ok := strings.CutPrefix(version, "0:"); ok && !strings.Contains(rest, ":") {
 		return rest
 	}

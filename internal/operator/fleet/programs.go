@@ -23,7 +23,8 @@ func (p *parser) checkAttestPrograms(h *Host, table map[string]value) {
 	if !h.AttestPrograms {
 		return
 	}
-	switch _, isOwn := table["attest_programs"]; {
+	_, isOwn := table["attest_programs"]
+	switch {
 	case h.Attest != On:
 		if isOwn {
 			p.Add(h.LineOf("attest_programs"), "set attest for the host, or remove attest_programs", "%s has attest_programs but not attest", h.Name)

@@ -76,8 +76,8 @@ func (i *Installer) Plan(ctx context.Context, hosts []*fleet.Host) (changes []Ch
 		if err := checkHost(found); err != nil {
 			return nil, nil, errhint.Errorf(`omen-setup is only for Debian and Ubuntu hosts without another Keylime agent. See "Install the image on a host" in /usr/share/doc/omen/docs/install.md`, "%s: %w", h.Name, err)
 		}
-		onlyAllows := i.keeps(found) && i.MayUpdate && h.AttestPrograms && !i.SkipPolicy
-		if i.keeps(found) && !onlyAllows {
+		mayLackAdditions := i.MayUpdate && h.AttestPrograms && !i.SkipPolicy
+		if i.keeps(found) && !mayLackAdditions {
 			unchanged = append(unchanged, h.Name)
 			continue
 		}
@@ -85,7 +85,7 @@ func (i *Installer) Plan(ctx context.Context, hosts []*fleet.Host) (changes []Ch
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot update the Keylime agent on %s: %w", h.Name, err)
 		}
-		changes = append(changes, Change{host: h, found: found, agent: agent, onlyAllows: onlyAllows})
+		changes = append(changes, Change{host: h, found: found, agent: agent, onlyAllows: i.keeps(found)})
 	}
 	return changes, unchanged, nil
 }
@@ -108,6 +108,7 @@ func checkHost(found remote.KeylimeHost) error {
 	return nil
 }
 
+// keeps reports whether the host's image stays.
 func (i *Installer) keeps(found remote.KeylimeHost) bool {
 	if !found.HasImage {
 		return false
@@ -162,7 +163,8 @@ func (i *Installer) install(ctx context.Context, c Change, image Image) error {
 		return nil
 	}
 	i.report(c, "copying and unpacking the image")
-	if err := i.Hosts.InstallKeylimeAgent(ctx, c.host, image.Archive, !c.found.HasData && c.agent.UUID == ""); err != nil {
+	isUnused := !c.found.HasData && c.agent.UUID == ""
+	if err := i.Hosts.InstallKeylimeAgent(ctx, c.host, image.Archive, isUnused); err != nil {
 		return fmt.Errorf("cannot install the Keylime agent: %w", err)
 	}
 	if err := i.checkAttestation(ctx, c); err != nil {

@@ -42,7 +42,8 @@ func awaitsRepair(stored keylimestate.Record) bool {
 	lastingCauses := []keylimestate.Cause{
 		keylimestate.CauseNoPolicy, keylimestate.CauseEKMismatch, keylimestate.CauseManualPolicies, keylimestate.CauseOldVerifier,
 	}
-	switch status := stored.Status; {
+	status := stored.Status
+	switch {
 	case slices.Contains(lastingCauses, status.Cause), status.State == keylimestate.Duplicate:
 		return true
 	case stored.NeedsAdd(): // the other findings are about the previous settings

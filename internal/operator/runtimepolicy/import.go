@@ -139,18 +139,20 @@ func (i importer) importOne(ctx context.Context, name string) (Outcome, error) {
 	}
 	defer lock.Close()
 	existing, err := i.tenant.Policy(ctx, name)
+	exists := !errors.Is(err, keylimetenant.ErrNoPolicy)
 	switch {
-	case errors.Is(err, keylimetenant.ErrNoPolicy):
-		return Created, i.tenant.StorePolicy(ctx, name, text, false)
+	case !exists:
+		return Created, i.tenant.StorePolicy(ctx, name, text, exists)
 	case err != nil:
 		return "", err
 	case isSameJSON(existing, text):
 		return Unchanged, nil
 	}
-	if !i.confirm(name, describeReplacement(name, existing, saved)) {
+	warnings := describeReplacement(name, existing, saved)
+	if !i.confirm(name, warnings) {
 		return Kept, nil
 	}
-	return Replaced, i.tenant.StorePolicy(ctx, name, text, true)
+	return Replaced, i.tenant.StorePolicy(ctx, name, text, exists)
 }
 
 // isSameJSON ignores the layout, which an editor or git may have changed.

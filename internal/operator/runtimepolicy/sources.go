@@ -4,8 +4,6 @@ package runtimepolicy
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +19,12 @@ import (
 
 // maxInputSize exceeds the largest policy that a verifier accepts by default.
 const maxInputSize = 128 << 20
+
+// The first bytes of package files.
+const (
+	debMagic = "!<arch>\n"
+	rpmMagic = "\xed\xab\xee\xdb"
+)
 
 // readSources lists the programs in images, package files and lists of checksums.
 func readSources(ctx context.Context, sources []string) (allowlist.List, error) {
@@ -52,9 +56,9 @@ func addSource(ctx context.Context, list allowlist.List, source string) error {
 		}
 	}
 	switch {
-	case magic == "!<arch>\n":
+	case magic == debMagic:
 		return addDeb(ctx, list, source)
-	case strings.HasPrefix(magic, "\xed\xab\xee\xdb"):
+	case strings.HasPrefix(magic, rpmMagic):
 		return addRPM(ctx, list, source)
 	}
 	return addChecksumFile(list, source)
@@ -77,23 +81,12 @@ func addDeb(ctx context.Context, list allowlist.List, file string) error {
 	if err != nil {
 		return err
 	}
-	digest, err := hashFile(file)
+	digest, err := allowlist.HashFile(file)
 	if err != nil {
 		return err
 	}
 	maps.Copy(list, deb.Programs)
 	return list.Add(digest, allowlist.Marker(deb.Name, deb.Architecture, deb.Version))
-}
-
-func hashFile(name string) (string, error) {
-	file, err := os.Open(name)
-	if err != nil {
-		return "", err
-	}
-	defer file.Close()
-	hash := sha256.New()
-	_, err = io.Copy(hash, file)
-	return hex.EncodeToString(hash.Sum(nil)), err
 }
 
 func explainMissingTool(err error) error {

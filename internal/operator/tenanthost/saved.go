@@ -58,7 +58,8 @@ func (s ChecksumStore) SaveImage(ctx context.Context, dir, tag string) error {
 }
 
 func (s ChecksumStore) save(ctx context.Context, source, prefix, version string) error {
-	checksums, err := runtimepolicy.Checksums(ctx, source, true)
+	const withMarkers = true // the lists are only for additions
+	checksums, err := runtimepolicy.Checksums(ctx, source, withMarkers)
 	if err != nil {
 		return err
 	}

@@ -89,7 +89,10 @@ func Parse(text string) (*List, error) {
 		if strings.HasPrefix(line, "[") {
 			heading = line
 			list.Ready = list.Ready || heading == readyHeading
-		} else if !list.add(heading, line) {
+			continue
+		}
+		isValid := list.add(heading, line)
+		if !isValid {
 			return nil, fmt.Errorf("line %d of the package list is invalid", number)
 		}
 	}
