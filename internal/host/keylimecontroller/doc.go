@@ -11,7 +11,7 @@
 //   - Tell policy violations from power losses and other failures (failure.go, pushhistory.go).
 //   - Compute each host's state (host.go, enforced.go, stall.go, imalog.go).
 //   - For hosts with attest_programs, answer their package lists and select their policies (programs.go,
-//     additions.go). Jobs in the background build those policies (policyjob.go, hostpolicy.go), and the poll
+//     additions.go). Jobs in the background build those policies (policy*.go, hostpolicy.go), and the poll
 //     deletes those that are no longer needed (sweep.go).
 //   - Add the agents that are new, have new settings, have lost power, or were given up as
 //     unreachable (add.go, policies.go, rollout.go).
