@@ -53,10 +53,22 @@ func (p *hostPlanner) checkEndOfPrograms(v visit, stored keylimestate.Record) {
 	case p.stopsManagingAgent():
 		p.Add(h.LineOf("attest"), `keep attest without attest_programs until "omen apply --wait 5m" has succeeded. Then you can turn attest off`,
 			"%s would stay in the verifier with a runtime policy that no longer follows its packages, so its next update would be a violation", h.Name)
+	case p.keepsAdditionsAsPolicy(stored):
+		p.Add(h.LineOf("attest"), `set attest = true, or name a policy that also lists the programs of the host's packages`,
+			"%s would be checked against only its additions, the policy %q, so the programs of its packages would be violations", h.Name, stored.Settings.Additions())
 	case v.upgrade != nil:
 		p.Add(h.LineOf(""), `apply the file without --package first, and wait until "omen host" shows the new policy`,
 			"%s cannot get a package while its attest_programs ends, because the verifier may still apply the policy that lacks the package", h.Name)
 	}
+}
+
+// keepsAdditionsAsPolicy reports whether the host's additions would become its whole policy when attest_programs ends.
+func (p *hostPlanner) keepsAdditionsAsPolicy(stored keylimestate.Record) bool {
+	policy := p.host.Policy
+	if p.host.Attest == fleet.Unset {
+		policy = stored.Settings.Policy
+	}
+	return stored.WantsPrograms() && policy == stored.Settings.Additions()
 }
 
 // stopsManagingAgent reports whether the plan deletes the host's Keylime settings, if it has any.

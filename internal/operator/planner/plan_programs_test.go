@@ -97,7 +97,17 @@ func TestPlanEndsProgramsWithoutLeavingFrozenPolicy(t *testing.T) {
 		r.Settings.Programs = false
 		r.Programs = nil
 	}))
+	const onlyAdditions = "against only its additions"
+	named := func(policy string) string {
+		return strings.Replace(identity, "attest = true", `attest = "`+policy+`"`, 1)
+	}
+	hasAdditions := withAll(checked, withKeylimeRecord(func(r *keylimestate.Record) { r.Settings.Policy = "web" }))
 	planCases{
+		"additions stay named":        {lines: named("web"), change: hasAdditions, want: onlyAdditions},
+		"additions stay stored":       {lines: pullAgentLine + serverHostLines, change: hasAdditions, want: onlyAdditions},
+		"default additions named":     {lines: named("omen-local"), change: checked, want: onlyAdditions},
+		"additions dropped":           {lines: identity, change: hasAdditions, want: storesOff},
+		"another policy named":        {lines: named("full"), change: hasAdditions, want: "policy=full"},
 		"line removed":                {lines: identity, change: checked, want: storesOff, unwanted: "/packages"},
 		"both lines removed":          {lines: pullAgentLine + serverHostLines, change: checked, want: storesOff, unwanted: "/packages"},
 		"attest off":                  {lines: off, change: checked, want: frozen},
