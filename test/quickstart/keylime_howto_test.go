@@ -25,7 +25,7 @@ func TestKeylimeAndQuarantineGuides(t *testing.T) {
 	}})
 	uuid := n.uuid()
 	e.waitForAttestations(uuid)
-	e.expect(0, "omen hosts", `^node1 .* attested$`)
+	e.expect(0, "omen hosts", `^node1 .* attested +checked$`)
 	e.waitForNoProblems()
 
 	e.pollFaster()
