@@ -156,7 +156,7 @@ func TestNotesNameEachReplacedFile(t *testing.T) {
 
 func TestCopiesAreBounded(t *testing.T) {
 	h := newAdoptedHost(t)
-	for _, content := range strings.Fields("a b c d e f g g a") {
+	for content := range strings.FieldsSeq("a b c d e f g g a") {
 		h.replace(webKeyPath, content)
 		must.OK(t, h.renew(h.webItem()))
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -142,9 +143,7 @@ func (s *lastSeenTable) loadShard(ctx context.Context, storage logical.Storage, 
 	if shard.loaded {
 		return nil
 	}
-	for tpm, newer := range shard.byTPM {
-		stored[tpm] = newer
-	}
+	maps.Copy(stored, shard.byTPM)
 	shard.byTPM = stored
 	shard.loaded = true
 	return nil

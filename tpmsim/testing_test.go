@@ -5,6 +5,7 @@ package tpmsim
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -32,8 +33,8 @@ func (tb *fakeTB) Fatalf(format string, a ...any) {
 }
 
 func (tb *fakeTB) runCleanups() {
-	for i := len(tb.cleanups) - 1; i >= 0; i-- {
-		tb.cleanups[i]()
+	for _, v := range slices.Backward(tb.cleanups) {
+		v()
 	}
 }
 

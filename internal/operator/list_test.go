@@ -13,7 +13,7 @@ import (
 // A list must be read completely even if a policy limits the page size or filters the keys.
 func TestListKeysWithPaginationLimit(t *testing.T) {
 	f := testServer.NewFleet(t)
-	for _, name := range strings.Fields("a b c d e") {
+	for name := range strings.FieldsSeq("a b c d e") {
 		f.WritePKIRole(fleettest.PKIPath, name, []string{name + ".test"}, nil)
 	}
 	for want, more := range map[string]string{"a b c d e": "", "a c d e": `list_scan_response_keys_filter_path = "{{ .path }}{{ .key }}"`} {

@@ -66,8 +66,8 @@ func (r *docRunner) runMatching(t *testing.T, name string, include func(mdtest.B
 	}
 	if *update && len(r.updates) > 0 {
 		updated := string(text)
-		for i := len(r.updates) - 1; i >= 0; i-- {
-			c := r.updates[i]
+		for _, c := range slices.Backward(r.updates) {
+
 			updated = updated[:c.block.Start] + c.text + updated[c.block.End:]
 		}
 		must.OK(t, os.WriteFile(name, []byte(updated), 0o644))

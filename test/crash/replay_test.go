@@ -5,6 +5,7 @@ package crash
 import (
 	"fmt"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -98,11 +99,9 @@ func (d *simDisk) appendContent(name, data string) error {
 	if err != nil {
 		return err
 	}
-	for _, created := range d.createdFiles {
-		if created == n {
-			n.cached.content += data
-			return nil
-		}
+	if slices.Contains(d.createdFiles, n) {
+		n.cached.content += data
+		return nil
 	}
 	return fmt.Errorf("a file is overwritten in place")
 }

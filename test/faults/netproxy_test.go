@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"net/http"
 	"os/exec"
@@ -263,9 +264,7 @@ func (p *networkProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if phase == beforeResponse || err != nil {
 		p.abortRequest(r)
 	}
-	for key, values := range response.Header {
-		w.Header()[key] = values
-	}
+	maps.Copy(w.Header(), response.Header)
 	w.WriteHeader(response.StatusCode)
 	if phase == duringResponse {
 		_, _ = w.Write(responseBody[:len(responseBody)/2])

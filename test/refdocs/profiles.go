@@ -146,15 +146,15 @@ func firstUnconditional(entries []string) string {
 
 // commentParagraphs returns the paragraphs of the "#" comment at the start of text.
 func commentParagraphs(text string) (paragraphs []string) {
-	comment := ""
+	var comment strings.Builder
 	for line := range strings.Lines(text) {
 		content, ok := strings.CutPrefix(strings.TrimSpace(line), "#")
 		if !ok {
 			break
 		}
-		comment += content + "\n"
+		comment.WriteString(content + "\n")
 	}
-	for paragraph := range strings.SplitSeq(comment, "\n\n") {
+	for paragraph := range strings.SplitSeq(comment.String(), "\n\n") {
 		if paragraph = singleLine(paragraph); paragraph != "" {
 			paragraphs = append(paragraphs, paragraph)
 		}

@@ -12,6 +12,7 @@ import (
 	"encoding/asn1"
 	"encoding/pem"
 	"errors"
+	"maps"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -283,9 +284,7 @@ func (s *serverFixture) testHostIsolation(t *testing.T) {
 		for requester, token := range tokens {
 			t.Run("parameter/"+name+"/"+requester, func(t *testing.T) {
 				data := map[string]any{"csr": csrForHostA().encode(t), "format": "pem"}
-				for key, value := range parameters {
-					data[key] = value
-				}
+				maps.Copy(data, parameters)
 				status, response := s.server.rawPost(t, token, "pki_int/sign/web.server", data)
 				s.checkIsolation(t, "server", status, response)
 				if requester == "host" && status != http.StatusForbidden {

@@ -21,7 +21,7 @@ var strayCheckTests = map[string]func(*testing.T){
 
 		wantByDefault := func(want Status) {
 			t.Helper()
-			if got := checkStrays(t.Context(), &checkEnv{Doctor: Doctor{Root: h.root}}); got[0].Status != want {
+			if got := checkStrays(t.Context(), &checkEnv{Root: h.root}); got[0].Status != want {
 				t.Errorf("got %+v, want %s", got, want)
 			}
 		}

@@ -63,8 +63,8 @@ func TestHandOverReplacesOnlyOtherCommand(t *testing.T) {
 func TestSavedJoinKeepsItsOptions(t *testing.T) {
 	saved := &Join{
 		ConfigPath: t.TempDir() + "/agent.toml", Device: "/dev/tpm0", TrustRoots: []string{"00"}, KeepStopped: true,
-		Command:       must.Get(ParseCommand("https://bao.example.test:8200", strings.Repeat("0", 64), nil))(t),
-		Customization: Customization{Prune: true, Force: true, Remove: []string{"nginx"}, Renew: []string{"haproxy"}},
+		Command: must.Get(ParseCommand("https://bao.example.test:8200", strings.Repeat("0", 64), nil))(t),
+		Prune:   true, Force: true, Remove: []string{"nginx"}, Renew: []string{"haproxy"},
 	}
 	writeFile(t, saved.pendingJoinPath(), string(saved.encodePendingJoin()))
 	loaded := &Join{ConfigPath: saved.ConfigPath}

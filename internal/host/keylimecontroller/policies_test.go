@@ -68,7 +68,7 @@ func TestKeptPolicyReplacesNamedPolicyOnlyOnRequest(t *testing.T) {
 			f.RuntimePolicies["kept"] = runtimePolicy
 			f.RuntimePolicies["v2"] = runtimePolicy
 			f.agent().RuntimePolicy = "v2"
-			for _, step := range strings.Fields("no-marker uses-ima " + steps) {
+			for step := range strings.FieldsSeq("no-marker uses-ima " + steps) {
 				fleetSteps[step](f)
 			}
 			f.poll()

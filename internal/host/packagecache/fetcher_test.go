@@ -424,7 +424,7 @@ func TestDownloadsAreLimitedForEachHostAndDay(t *testing.T) {
 func TestArchitecturesAreLimited(t *testing.T) {
 	f := newFixture(t)
 	var wants []Want
-	for _, architecture := range strings.Fields("vax pdp11 " + architectures) {
+	for architecture := range strings.FieldsSeq("vax pdp11 " + architectures) {
 		want := named("tool")
 		want.Architecture = architecture
 		wants = append(wants, want)

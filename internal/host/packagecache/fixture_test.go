@@ -71,7 +71,7 @@ func publishIn(t testing.TB, repo *aptrepo.Repository, name, content string) pub
 }
 
 func named(name string) Want {
-	return Want{Package: packagelist.Package{Name: name, Architecture: "all", Version: "1"}}
+	return Want{Name: name, Architecture: "all", Version: "1"}
 }
 
 func entry(path, content string) allowlist.Entry {

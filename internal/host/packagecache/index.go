@@ -65,7 +65,7 @@ func (x *index) get(ctx context.Context, config aptConfig, isFresh func(update) 
 		return x.current
 	}
 	if err := x.apt.configure(ctx, config); err != nil {
-		return snapshot{update: update{Error: err.Error()}}
+		return snapshot{Error: err.Error()}
 	}
 	if needsUpdate {
 		x.current = snapshot{update: x.update(ctx)}

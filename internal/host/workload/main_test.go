@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -168,12 +169,7 @@ func startServer(t *testing.T, source *fakeSource, users ...uint32) *testServer 
 
 func allowUsers(users ...uint32) func(uint32) bool {
 	return func(uid uint32) bool {
-		for _, u := range users {
-			if u == uid {
-				return true
-			}
-		}
-		return false
+		return slices.Contains(users, uid)
 	}
 }
 

@@ -35,7 +35,7 @@ func ParseLogLine(line string) (e LogEntry, ok bool) {
 	if fields == nil || len(fields[4]) > maxNameBytes {
 		return LogEntry{}, false
 	}
-	return LogEntry{Template: fields[1], Algorithm: fields[2], Entry: Entry{Digest: fields[3], Path: fields[4]}, Signature: fields[5]}, true
+	return LogEntry{Template: fields[1], Algorithm: fields[2], Digest: fields[3], Path: fields[4], Signature: fields[5]}, true
 }
 
 // A Reason says why a policy does not allow an entry. Its values appear in JSON output.

@@ -6,13 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 )
 
 func TestPinnedListenerIsProblemWithWayOut(t *testing.T) {
 	chain := newChain(t, "site")
-	pinned := []snapshot.Probe{{Address: address, Listener: openbao.Listener{Chain: chain[:1]}}}
+	pinned := []snapshot.Probe{{Address: address, Chain: chain[:1]}}
 	for name, tc := range map[string]struct {
 		change func(*fixture)
 		want   string // in the hint or the command; "" if there is no such problem

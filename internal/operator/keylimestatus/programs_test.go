@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
-	"funlab.casa/omen/internal/shared/packagelist"
 	"funlab.casa/omen/internal/shared/report"
 )
 
@@ -59,7 +58,7 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 	resolving := answer{Stage: keylimestate.StageResolving}
 	unlisted := answer{Stage: keylimestate.StageUnlisted, Paths: []string{"/etc/cron.weekly/x", "/opt/a\nb"}, PathCount: 5}
 	unresolved := answer{Stage: keylimestate.StageUnresolved, RefusedCount: 1, Refused: []keylimestate.Refusal{
-		{Package: packagelist.Package{Name: "curl", Version: "8"}, Reason: keylimestate.RefusedUnknown},
+		{Name: "curl", Version: "8", Reason: keylimestate.RefusedUnknown},
 	}}
 	for _, c := range []struct {
 		answer  answer

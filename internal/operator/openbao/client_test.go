@@ -285,7 +285,7 @@ func TestClientStopsAfterFirstError(t *testing.T) {
 func TestOpenSelectsAuthMount(t *testing.T) {
 	for mountNames, want := range map[string]string{"a tpm": "auth/tpm", "a": "auth/a", "": "", "a b": ""} {
 		mounts := Mounts{"other/": {Type: "userpass"}}
-		for _, name := range strings.Fields(mountNames) {
+		for name := range strings.FieldsSeq(mountNames) {
 			mounts[name+"/"] = Mount{Type: "tpm"}
 		}
 		connectToHandler(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -104,11 +104,12 @@ func scriptArgs(script string, args ...string) []string {
 
 // shellExecCommand returns a POSIX shell command that replaces the shell with args, each of them quoted.
 func shellExecCommand(args []string) string {
-	line := "exec"
+	var line strings.Builder
+	line.WriteString("exec")
 	for _, arg := range args {
-		line += " " + termsafe.Quote(arg)
+		line.WriteString(" " + termsafe.Quote(arg))
 	}
-	return line
+	return line.String()
 }
 
 // loginShellCommand is like shellExecCommand, but suits any login shell. Even within single quotes, csh

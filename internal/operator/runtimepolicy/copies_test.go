@@ -80,7 +80,7 @@ func TestControllerIsWokenOnlyForAdditions(t *testing.T) {
 		policies []string
 		want     bool
 	}{{[]string{"base"}, false}, {[]string{"omen-local"}, true}, {[]string{"base", hostPolicy}, true}} {
-		verifier := changingVerifier{faultyVerifier: faultyVerifier{fakeVerifier: fakeVerifier{}}, changesAt: time.Now().Add(time.Hour)}
+		verifier := changingVerifier{fakeVerifier: fakeVerifier{}, changesAt: time.Now().Add(time.Hour)}
 		for _, name := range tc.policies {
 			verifier.fakeVerifier[name] = oldPolicy
 		}

@@ -69,14 +69,14 @@ func Build(t testing.TB, name, version string, paths ...string) string {
 	t.Helper()
 	dir := t.TempDir()
 	write(t, dir+"/tree/DEBIAN/control", control(name, version), 0o644)
-	conffiles := ""
+	var conffiles strings.Builder
 	for _, path := range append(paths, "/usr/bin/"+name) {
 		write(t, dir+"/tree"+path, "#!/bin/sh\necho "+name+" "+version+"\n", 0o755)
 		if strings.HasPrefix(path, "/etc/") {
-			conffiles += path + "\n"
+			conffiles.WriteString(path + "\n")
 		}
 	}
-	write(t, dir+"/tree/DEBIAN/conffiles", conffiles, 0o644)
+	write(t, dir+"/tree/DEBIAN/conffiles", conffiles.String(), 0o644)
 	must.OK(t, os.Chmod(dir+"/tree/DEBIAN", 0o755))
 	file := filepath.Join(dir, name+".deb")
 	if output, err := exec.Command("dpkg-deb", "--root-owner-group", "-Znone", "--build", dir+"/tree", file).CombinedOutput(); err != nil {

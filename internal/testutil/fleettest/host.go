@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"maps"
 	"net"
 	"strings"
 	"testing"
@@ -86,9 +87,7 @@ func (f *Fleet) WritePKIRole(mount, role string, names []string, overrides map[s
 		"ttl": "24h", "max_ttl": "24h", "not_before_duration": "60s", "no_store": false, "generate_lease": false,
 		"not_before_bound": "forbid", "not_after_bound": "forbid",
 	}
-	for key, value := range overrides {
-		fields[key] = value
-	}
+	maps.Copy(fields, overrides)
 	f.Write(mount+"/roles/"+role, fields)
 }
 

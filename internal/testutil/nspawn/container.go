@@ -155,7 +155,7 @@ func (c *Container) FindLeader() error {
 		return err
 	}
 	name := path.Base(cmp.Or(c.Init, "systemd"))
-	for _, field := range strings.Fields(string(children)) {
+	for field := range strings.FieldsSeq(string(children)) {
 		if comm, err := os.ReadFile("/proc/" + field + "/comm"); err == nil && string(comm) == name+"\n" {
 			c.leaderPID, err = strconv.Atoi(field)
 			return err

@@ -62,15 +62,15 @@ func (r *run) checkPlanted() {
 			r.t.Errorf(prefix+"%s has lost %q of %s", f.host.Name, f.line, f.path)
 		}
 	}
-	var policies string
+	var policies strings.Builder
 	for _, h := range r.hosts {
-		policies += r.must(r.Operator, "bao policy read omen-host-"+h.Name)
+		policies.WriteString(r.must(r.Operator, "bao policy read omen-host-"+h.Name))
 	}
 	for role, want := range r.planted.roles {
 		if got, _ := r.Operator("bao read " + role); got != want {
 			r.t.Errorf(prefix+"%s is now:\n%s", role, got)
 		}
-		if strings.Contains(policies, path.Base(role)) {
+		if strings.Contains(policies.String(), path.Base(role)) {
 			r.t.Errorf(prefix+"a host's policy grants %s", role)
 		}
 	}

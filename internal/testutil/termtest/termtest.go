@@ -31,7 +31,7 @@ type Checker struct {
 func New(t testing.TB) *Checker {
 	t.Helper()
 	c := &Checker{t: t, dir: t.TempDir()}
-	for _, name := range strings.Fields(stubPrograms) {
+	for name := range strings.FieldsSeq(stubPrograms) {
 		if err := os.WriteFile(filepath.Join(c.dir, name), []byte("#!/bin/sh\n"), 0o700); err != nil { //nolint:gosec // the stub must be executable
 			t.Fatal(err)
 		}

@@ -189,11 +189,12 @@ func (b *OpenBao) config(ctx context.Context, digest string, names []HostNames) 
 	if err != nil {
 		return "", err
 	}
-	text := b.baseConfig() + strings.NewReplacer("{command}", PluginName, "{sha256}", digest, "{version}", version).Replace(pluginConfigTemplate)
+	var text strings.Builder
+	text.WriteString(b.baseConfig() + strings.NewReplacer("{command}", PluginName, "{sha256}", digest, "{version}", version).Replace(pluginConfigTemplate))
 	for _, g := range append([]initGroup{serverPKIGroup(), clientsPKIGroup()}, b.initGroups(names)...) {
-		text += g.render()
+		text.WriteString(g.render())
 	}
-	return text, nil
+	return text.String(), nil
 }
 
 // baseConfig returns a server configuration without plugins or self-initialization.

@@ -45,7 +45,7 @@ func (c command) fishSubcommandCondition() string {
 // commands.
 func (c command) fishCommandCondition() string {
 	var conditions []string
-	for _, name := range strings.Fields(c.path) {
+	for name := range strings.FieldsSeq(c.path) {
 		conditions = append(conditions, "__fish_seen_subcommand_from "+name)
 	}
 	return strings.Join(conditions, "; and ")

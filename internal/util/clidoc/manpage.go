@@ -78,7 +78,7 @@ const maxLineLength = 78
 // writeText escapes text and writes it as wrapped lines.
 func (p *pageWriter) writeText(text string) {
 	line := ""
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		word = escapeRoff(word)
 		if line != "" && len(line)+1+len(word) > maxLineLength {
 			p.writeLine("%s", line)
