@@ -115,7 +115,8 @@ func (g *guest) powerOn() {
 func (g *guest) qemuArgs() []string {
 	accelerator := []string{"-accel", "kvm", "-cpu", "host"}
 	if g.emulated {
-		accelerator = []string{"-accel", "tcg", "-cpu", "qemu64,+rdrand"}
+		// Under QEMU 7.2, a kernel has panicked with corrupt flags where its allocator retries CMPXCHG16B.
+		accelerator = []string{"-accel", "tcg", "-cpu", "qemu64,+rdrand,-cx16"}
 	}
 	return append(accelerator, "-m", "1024",
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "file:"+g.path("console.log"),

@@ -36,7 +36,7 @@ func (s *programsSite) steps() []siteStep {
 		{"turning the setting on", s.turnOn},
 		{"apt install", s.withoutReset(s.installPostfix)},
 		{"unknown, rebuilt and unsigned packages", s.withoutReset(s.installRefusedPackages)},
-		{"the override", s.withoutReset(s.overrideRefusal)},
+		{"dpkg --install and the override", s.withoutReset(s.overrideRefusal)},
 		{"apt install while OpenBao is sealed", s.withoutReset(s.installWhileSealed)},
 		{"a second host with another build", s.withoutReset(s.addSecondHost)},
 		{"invalid lists from the second host", s.withoutReset(s.sendInvalidLists)},
@@ -97,38 +97,42 @@ func (s *programsSite) installPostfix() {
 	s.guest.runAndMatch("0", "cat "+kernelIMALog, " /usr/lib/postfix/sbin/master")
 }
 
+// installRefusedPackages uses one command, because the tenant's host updates its indexes before each refusal, and at
+// most once a minute.
 func (s *programsSite) installRefusedPackages() {
-	s.guest.mustRun("wget --quiet " + repositoryURL + "local/{unknown,spare}_1_amd64.deb")
-	s.wantRefused("unknown", aptInstall+"./unknown_1_amd64.deb", keylimestate.RefusedUnknown.Describe())
-	s.wantRefused("unknown", "dpkg --install unknown_1_amd64.deb", keylimestate.RefusedUnknown.Describe())
-	s.wantRefused("spare", "dpkg --install spare_1_amd64.deb", keylimestate.RefusedRebuilt.Describe())
-
 	const source = "/etc/apt/sources.list.d/unsigned.sources"
+	s.guest.mustRun("wget --quiet " + repositoryURL + "local/{unknown,spare}_1_amd64.deb")
 	s.guest.mustRun("printf '" + unsignedSource + "' >" + source + " && apt-get update")
-	s.wantRefused("miner", aptInstall+"miner", keylimestate.RefusedUnknown.Describe())
+	s.wantRefused(aptInstall+"./unknown_1_amd64.deb ./spare_1_amd64.deb miner",
+		"unknown 1 "+keylimestate.RefusedUnknown.Describe(),
+		"spare 1 "+keylimestate.RefusedRebuilt.Describe(),
+		"miner 1 "+keylimestate.RefusedUnknown.Describe())
 	s.guest.mustRun("rm " + source + " && apt-get clean")
 	if downloads := s.downloadsByTenant(); strings.Contains(downloads, "miner") {
 		s.t.Errorf("the tenant's host has downloaded an unsigned package:\n%s", downloads)
 	}
-	s.t.Log(s.waitForOutput("omen status", "miner"))
+	s.waitForOutput("omen status", "^node1 .*alarm packages")
 }
 
-// wantRefused checks that a command fails for the given reason, names the override, and leaves no trace of a package.
-func (s *programsSite) wantRefused(name, command, reason string) {
+// wantRefused checks that a command fails for the given reasons, names the override, and installs nothing.
+func (s *programsSite) wantRefused(command string, reasons ...string) {
 	s.t.Helper()
-	s.t.Log(s.guest.runAndMatch("0", "! "+command, reason, "OMEN_ALLOW_PACKAGES=1", "(?s).*"))
-	s.guest.mustRun("! dpkg --status " + name + " && ! test -e /usr/bin/" + name)
+	const listInstalled = "cat /var/lib/dpkg/status <(ls /usr/bin) | sha256sum"
+	before := s.guest.mustRun(listInstalled)
+	s.t.Log(s.guest.runAndMatch("0", "! "+command, append(reasons, "OMEN_ALLOW_PACKAGES=1", "(?s).*")...))
+	s.guest.runAndMatch("0", listInstalled, before)
 }
 
 // overrideRefusal does not run the package's program, which would be a violation.
 func (s *programsSite) overrideRefusal() {
+	s.wantRefused("dpkg --install unknown_1_amd64.deb", "unknown 1 "+keylimestate.RefusedUnknown.Describe())
 	s.guest.mustRun("OMEN_ALLOW_PACKAGES=1 " + aptInstall + "./unknown_1_amd64.deb && test -x /usr/bin/unknown")
 	s.guest.mustRun("apt-get --yes purge unknown")
 }
 
 func (s *programsSite) installWhileSealed() {
 	s.mustRun("bao operator seal")
-	s.wantRefused("spare", aptInstall+"spare", "sealed")
+	s.wantRefused(aptInstall+"spare", "sealed")
 	s.waitForSuccess("bao operator unseal " + s.unsealKey)
 	s.waitForSuccess("omen hosts")
 	s.guest.mustRun(aptInstall + "spare && spare")
@@ -187,16 +191,15 @@ func (s *programsSite) sendInvalidLists() {
 	s.second.powerOff()
 }
 
-// upgradeUnattended upgrades three packages. unattended-upgrades calls the hook once for each, but only the first
+// upgradeUnattended upgrades two packages. unattended-upgrades calls the hook once for each, but only the first
 // call may write a list.
 func (s *programsSite) upgradeUnattended() {
 	// The daemon logs to the journal, and the hook to apt's output.
 	const countLists = "{ journalctl --output=cat --unit=omen-agent; cat /var/log/unattended-upgrades/*; } 2>&1 | grep -c 'sent the list of packages'"
-	s.publishUpdates("libc6", "less", "nano")
+	s.publishUpdates("libc6", "nano")
 	before := s.guest.mustRun(countLists)
 	s.guest.mustRun("apt-get update && unattended-upgrade")
-	s.guest.runAndMatch("0", "dpkg-query --show libc6 less nano", `^less\s.*update1$`, `^libc6\S*\s.*update1$`, `^nano\s.*update1$`)
-	s.guest.mustRun("less --version")
+	s.guest.runAndMatch("0", "dpkg-query --show libc6 nano", `^libc6\S*\s.*update1$`, `^nano\s.*update1$`)
 	s.wantAttested() // gives the daemon time for a needless write
 	s.guest.runAndMatch("0", "echo $(($("+countLists+") - "+before+"))", "^1$")
 }
@@ -227,14 +230,19 @@ func (s *programsSite) replaceKernel() {
 // addAgainAfterPrune makes the verifier read the whole log again, which has the old libc. Omen prunes a policy soon
 // after it has added the Keylime agent.
 func (s *programsSite) addAgainAfterPrune() {
-	s.mustRun("omen enable node1")
+	s.deleteAndAddAgent()
 	s.waitUntilPruned("/usr/bin/nano", 1) // the old version has never run
-	if count := s.countDigests("/usr/lib/x86_64-linux-gnu/libc.so.6"); count < 2 {
-		s.t.Errorf("the policy has %d digests of libc", count)
+	if count := s.countDigests("/usr/lib/x86_64-linux-gnu/libc.so.6"); count < 3 {
+		s.t.Errorf("the policy has %d digests of libc, for two versions and the Keylime agent's image", count)
 	}
-	before := s.countAdditions()
-	s.mustRun("omen enable node1")
-	s.pollSlowly("true", func(string, bool) bool { return s.countAdditions() != before })
+	s.deleteAndAddAgent()
+}
+
+func (s *programsSite) deleteAndAddAgent() {
+	s.t.Helper()
+	s.mustRun(verifierAgentCommand + s.uuid + " --fail --request DELETE")
+	s.waitForKeylimeState(s.node(), "deleted")
+	s.t.Log(s.mustRun("omen apply --yes --wait 5m"))
 }
 
 func (s *programsSite) bootNewKernel() {

@@ -49,6 +49,8 @@ func newProgramsSite(t *testing.T) *programsSite {
 	if s.guest.emulated { // a quote every two seconds would take much of its time
 		s.WriteFile("/etc/keylime/verifier.conf.d/10-slow.conf", "[verifier]\nquote_interval = 4\n")
 	}
+	// Under emulation, these two add most of a minute to each run of apt.
+	s.guest.mustRun("rm /etc/apt/apt.conf.d/20listchanges /var/lib/man-db/auto-update")
 	s.mustRun("ssh-keyscan -t ed25519 node1 >>.ssh/known_hosts")
 	s.publishSmallAgentImage("first")
 	s.mustRun("omen-setup keylime-agent --tag first node1")
@@ -94,8 +96,9 @@ strip "$0/usr/bin/keylime_agent"
 echo "$4" >>"$0/usr/bin/keylime_agent"
 install -D -m 0644 "$2" "$0/etc/keylime/agent.conf"
 sed -i 's/^enable_revocation_notifications = .*/enable_revocation_notifications = false/' "$0/etc/keylime/agent.conf"
-mkdir "$0/usr/lib" "$0/usr/lib64"
+mkdir "$0/usr/lib" "$0/usr/lib64" "$0/var"
 ln -s usr/bin usr/lib usr/lib64 "$0"
+ln -s ../run "$0/var/"
 tctis=$(ls /usr/lib/*/libtss2-tcti-device.so.0 /usr/lib/*/libtss2-tcti-tabrmd.so.0)
 install -D -t "$0/usr/lib/x86_64-linux-gnu" $tctis $(ldd "$1" $tctis | awk '$2 == "=>" {print $3}' | sort -u)
 install /lib64/ld-linux-x86-64.so.2 "$0/usr/lib64"
@@ -126,6 +129,8 @@ func (s *programsSite) bootSecondHost() {
 	}
 	must.OK(s.t, s.second.RootFS().Chroot(s.t.Context(), "sh", "-ec",
 		"chmod 644 /etc/hostname /etc/resolv.conf; systemctl mask apt-daily.timer apt-daily-upgrade.timer"))
+	// The image has no TPM libraries, and tpm2-abrmd loads this one at run time.
+	runLocally(s.t, "install", "-t", s.second.RootDir()+"/usr/lib/x86_64-linux-gnu", "/usr/lib/x86_64-linux-gnu/libtss2-tcti-swtpm.so.0")
 	s.startNode(s.second)
 	s.mustRun("omen-setup keylime-agent --tag first node2")
 }

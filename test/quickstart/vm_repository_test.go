@@ -61,7 +61,7 @@ const unsignedSource = "Types: deb\nURIs: " + repositoryURL + "unsigned\nSuites:
 func (e *keylimeEnv) createRepositories(image guestImage) (key string) {
 	e.t.Helper()
 	e.mustRun("mkdir " + repositoryDir + "{release,updates} && rm /etc/nginx/conf.d/site.conf && systemctl restart nginx.service")
-	runLocally(e.t, "cp", "--recursive", e.imageFile(image, "release/."), e.imageFile(image, "kernel/."), e.RootDir()+repositoryDir+"release")
+	runLocally(e.t, "cp", "--recursive", e.imageFile(image, "release")+"/.", e.imageFile(image, "kernel")+"/.", e.RootDir()+repositoryDir+"release")
 	for repository, packages := range map[string]string{
 		"release": "hello editor spare toolbox", "vendor": "hello", "unsigned": "miner", "local": "unknown spare",
 	} {

@@ -31,6 +31,8 @@ type site struct {
 	guest  *guest
 	uuid   string // of the guest's Keylime agent
 	policy string // matches what "omen host" prints about the guest's runtime policy
+
+	wantAdditions string // see withoutReset
 }
 
 // newSite boots a server and a guest, neither of which has omen-agent yet.
@@ -94,6 +96,10 @@ func (s *site) wantAttested() {
 	s.waitForKeylimeState(s.node(), "attested")
 	s.wantNoViolation()
 	s.runAndMatch("0", "omen host node1", `^state +active`, s.policy)
+	if count := s.countAdditions(); s.wantAdditions != "" && count != s.wantAdditions {
+		s.t.Fatalf("attestation was reset: the agent had been added %s times, and now %s times", s.wantAdditions, count)
+	}
+	s.wantAdditions = ""
 }
 
 // loggedViolations returns the verifier's log lines about files that the policy does not allow.
@@ -109,15 +115,13 @@ func (s *site) wantNoViolation() {
 	}
 }
 
-// withoutReset wraps a step during which the Keylime agent must not be added to the verifier again.
+// withoutReset wraps a step during which the Keylime agent must not be added to the verifier again. The
+// next call of wantAttested checks that.
 func (s *site) withoutReset(step func()) func() {
 	return func() {
 		before := s.countAdditions()
 		step()
-		s.wantAttested()
-		if after := s.countAdditions(); after != before {
-			s.t.Fatalf("attestation was reset: the agent had been added %s times, and now %s times", before, after)
-		}
+		s.wantAdditions = before
 	}
 }
 

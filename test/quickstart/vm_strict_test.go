@@ -94,6 +94,7 @@ func (s *site) runCronJobs() {
 func (s *site) updateWithDracut() {
 	s.change("uname -r", func() {
 		s.withoutReset(func() { s.follow(updateGuide, "Update packages", "Install a new kernel") })()
+		s.wantAttested() // the reboot clears the measurements of the installation
 		s.guest.runAndMatch("0", "cat "+kernelIMALog, ` /var/cache/dracut\.\w+/initramfs/`)
 		s.guest.reboot()
 	})
