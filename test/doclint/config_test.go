@@ -33,7 +33,6 @@ func configTables(t *testing.T) map[string][]string {
 func collectKeys(t *testing.T, found map[string][]string, heading string, table reflect.Type, path string) {
 	t.Helper()
 	for field := range table.Fields() {
-		field := field
 		key := field.Tag.Get("toml")
 		if !field.IsExported() {
 			continue

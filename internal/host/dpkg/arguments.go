@@ -43,7 +43,7 @@ func (s System) Incoming(pid int, getenv func(string) string) ([]string, error) 
 func archives(commandLine string) (files []string, err error) {
 	paths, isRecursive := parseCommandLine(commandLine)
 	for _, path := range paths {
-		info, err := os.Stat(path)
+		info, err := os.Stat(path) //nolint:gosec // root has named this file to dpkg
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -89,7 +89,7 @@ func parseCommandLine(commandLine string) (paths []string, isRecursive bool) {
 // findArchives returns the .deb files at or below path. Like dpkg, it follows symlinks. parents are the
 // directories above path, which a symlink must not enter again.
 func findArchives(path string, parents []fs.FileInfo) (files []string, err error) {
-	info, err := os.Stat(path)
+	info, err := os.Stat(path) //nolint:gosec // root has named this file to dpkg
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -73,7 +73,7 @@ func (b *policyBuilder) wants() []packagecache.Want {
 		}
 	}
 	return slices.DeleteFunc(wants, func(want packagecache.Want) bool {
-		marker := allowlist.Marker(want.Package.Name, want.Package.Architecture, want.Package.Version)
+		marker := allowlist.Marker(want.Name, want.Architecture, want.Version)
 		if want.SHA256 == "" {
 			return added[marker]
 		}

@@ -52,7 +52,7 @@ func withStage(stage keylimestate.Stage) func(*planInput) {
 	}
 }
 
-func withPackage(in *planInput) { in.Options.Version = "v9.0.0" }
+func withPackage(in *planInput) { in.Version = "v9.0.0" }
 
 func TestPlanTurnsOnProgramsOnlyWhereTheyCanBeChecked(t *testing.T) {
 	type record = *keylimestate.Record

@@ -61,7 +61,7 @@ func section[T any](heading string, entries []T, format func(T) string) string {
 	return heading + "\n" + strings.Join(slices.Compact(lines), "\n") + "\n"
 }
 
-func (f File) line() string { return f.Package.String() + " " + f.SHA256 }
+func (f File) line() string { return f.String() + " " + f.SHA256 }
 
 func (d Diversion) line() string {
 	return strings.TrimSpace(fmt.Sprintf("%+q %+q %s", d.From, d.To, d.By))
