@@ -35,8 +35,8 @@ func (s *programsSite) steps() []siteStep {
 	return []siteStep{
 		{"turning the setting on", s.turnOn},
 		{"apt install", s.withoutReset(s.installPostfix)},
-		{"unknown, rebuilt and unsigned packages", s.withoutReset(s.installRefusedPackages)},
-		{"dpkg --install and the override", s.withoutReset(s.overrideRefusal)},
+		{"unknown and unsigned packages", s.withoutReset(s.installRefusedPackages)},
+		{"unknown and rebuilt files, and the override", s.withoutReset(s.overrideRefusal)},
 		{"apt install while OpenBao is sealed", s.withoutReset(s.installWhileSealed)},
 		{"a second host with another build", s.withoutReset(s.addSecondHost)},
 		{"invalid lists from the second host", s.withoutReset(s.sendInvalidLists)},
@@ -103,9 +103,8 @@ func (s *programsSite) installRefusedPackages() {
 	const source = "/etc/apt/sources.list.d/unsigned.sources"
 	s.guest.mustRun("wget --quiet " + repositoryURL + "local/{unknown,spare}_1_amd64.deb")
 	s.guest.mustRun("printf '" + unsignedSource + "' >" + source + " && apt-get update")
-	s.wantRefused(aptInstall+"./unknown_1_amd64.deb ./spare_1_amd64.deb miner",
+	s.wantRefused(aptInstall+"./unknown_1_amd64.deb miner",
 		"unknown 1 "+keylimestate.RefusedUnknown.Describe(),
-		"spare 1 "+keylimestate.RefusedRebuilt.Describe(),
 		"miner 1 "+keylimestate.RefusedUnknown.Describe())
 	s.guest.mustRun("rm " + source + " && apt-get clean")
 	if downloads := s.downloadsByTenant(); strings.Contains(downloads, "miner") {
@@ -125,7 +124,10 @@ func (s *programsSite) wantRefused(command string, reasons ...string) {
 
 // overrideRefusal does not run the package's program, which would be a violation.
 func (s *programsSite) overrideRefusal() {
-	s.wantRefused("dpkg --install unknown_1_amd64.deb", "unknown 1 "+keylimestate.RefusedUnknown.Describe())
+	// If a rebuild has the same size as the signed package, apt installs the signed package instead.
+	s.wantRefused("dpkg --install unknown_1_amd64.deb spare_1_amd64.deb",
+		"unknown 1 "+keylimestate.RefusedUnknown.Describe(),
+		"spare 1 "+keylimestate.RefusedRebuilt.Describe())
 	s.guest.mustRun("OMEN_ALLOW_PACKAGES=1 " + aptInstall + "./unknown_1_amd64.deb && test -x /usr/bin/unknown")
 	s.guest.mustRun("apt-get --yes purge unknown")
 }
