@@ -190,8 +190,8 @@ func TestSettingIsRefusedWhereItCannotWork(t *testing.T) {
 	f := newTxFleetFixture(t)
 	setUpControllerFleet(t, f)
 	for want, data := range map[string]map[string]any{
-		"needs address":     {"programs": true},
-		"cannot start with": {"programs": true, "address": "h2.example.test", "policy": keylimestate.HostPolicyPrefix + "x"},
+		"needs address":       {"programs": true},
+		"a host's own policy": {"programs": true, "address": "h2.example.test", "policy": keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)},
 	} {
 		if got := f.wantUserError(logical.UpdateOperation, "host/h2/keylime", data); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)

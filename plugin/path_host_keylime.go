@@ -53,7 +53,7 @@ func (b *backend) writeKeylimeSettings(ctx context.Context, req *logical.Request
 		return responseForWrite(userError("programs needs address, because a push agent's IMA log cannot be checked before it gets a policy"))
 	}
 	if settings.Programs && keylimestate.IsHostPolicy(settings.Policy) {
-		return responseForWrite(userErrorf("policy cannot start with %s, because omen-agent replaces those policies", keylimestate.HostPolicyPrefix))
+		return responseForWrite(userErrorf("policy cannot be a host's own policy, because omen-agent replaces it"))
 	}
 	name := d.Get("name").(string)
 	return b.changeHost(ctx, req.Storage, name, func(s logical.Storage, h *host) error {

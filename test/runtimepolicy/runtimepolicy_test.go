@@ -157,5 +157,5 @@ func testAdditions(t *testing.T, expect func(code int, command string, texts ...
 	expect(0, "omen runtime-policy add omen-local updates/tool.deb", "added 1 digest, 1 in total")
 	expect(0, rawAPIScript+`marker=$(verifier omen-local | jq -r '.results.runtime_policy | fromjson | .digests["deb:tool:all:1:4"][]')
 echo "$marker  updates/tool.deb" | sha256sum --check`, "OK")
-	expect(1, "omen runtime-policy create omen-host-1 image", "Omen builds the policies")
+	expect(1, "omen runtime-policy create omen-host-"+strings.Repeat("1", 64)+" image", "Omen builds the policies")
 }

@@ -532,6 +532,17 @@ func TestPolicyGoesOnceNothingNeedsIt(t *testing.T) {
 	}
 }
 
+// A site may have named its own policies like the hosts' ACL policies.
+func TestSitesPolicyWithSimilarNameStays(t *testing.T) {
+	f := newCheckedFleet(t)
+	f.RuntimePolicies["omen-host-web"] = runtimePolicy
+	f.apply("restart")
+	f.settle()
+	if f.RuntimePolicies["omen-host-web"] == "" {
+		t.Errorf("changes %q", f.Changes)
+	}
+}
+
 func TestQuietHostCostsNoRequests(t *testing.T) {
 	requests := func(f *testFleet) int {
 		f.listReads = 0

@@ -36,8 +36,7 @@ func (p *poll) sweepPolicies(ctx context.Context) {
 		return
 	}
 	unneeded := slices.DeleteFunc(names, func(name string) bool {
-		isHostPolicy := keylimestate.IsHostPolicy(name) && keylimestate.ValidPolicyName(name)
-		return needed[name] || !isHostPolicy
+		return needed[name] || !keylimestate.IsHostPolicy(name)
 	})
 	s.isClean = len(unneeded) <= maxKeysPerRound
 	for _, name := range unneeded[:min(len(unneeded), maxKeysPerRound)] {

@@ -18,7 +18,7 @@ func (f *Fleet) AttestsPrograms() bool {
 func (p *parser) checkAttestPrograms(h *Host, table map[string]value) {
 	if keylimestate.IsHostPolicy(h.Policy) {
 		p.Add(h.LineOf("attest"), "give your policy another name. For a policy of the host's own, set attest_programs = true",
-			"attest of %s starts with %s, but omen-agent replaces and deletes the policies with such names", h.Name, keylimestate.HostPolicyPrefix)
+			"attest of %s names a host's own policy, which omen-agent replaces and deletes", h.Name)
 	}
 	if !h.AttestPrograms {
 		return

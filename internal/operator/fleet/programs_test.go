@@ -25,10 +25,10 @@ func TestAttestProgramsAppliesOnlyWithAttest(t *testing.T) {
 
 func TestAttestProgramsIsValidated(t *testing.T) {
 	for lines, want := range map[string]string{
-		pullAgentLine + "attest_programs = true\n":                     "has attest_programs but not attest",
-		attestedLines + "attest_programs = 'yes'\n":                    "invalid value for attest_programs",
-		"push_agent = true\nattest = 'base'\nattest_programs = true\n": "cannot read a push agent's IMA log",
-		pullAgentLine + "attest = 'omen-host-web'\n":                   "starts with omen-host-",
+		pullAgentLine + "attest_programs = true\n":                               "has attest_programs but not attest",
+		attestedLines + "attest_programs = 'yes'\n":                              "invalid value for attest_programs",
+		"push_agent = true\nattest = 'base'\nattest_programs = true\n":           "cannot read a push agent's IMA log",
+		pullAgentLine + "attest = 'omen-host-" + strings.Repeat("a", 64) + "'\n": "names a host's own policy",
 	} {
 		if _, err := Parse("fleet.toml", []byte(oneHostFile+lines+serverHostLines)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v", lines, err)

@@ -24,7 +24,7 @@ func TestAttestProgramsIsProblemUntilProgramsAreChecked(t *testing.T) {
 			web.Settings.Programs = stage != ""
 			web.Programs = &keylimestate.Programs{Stage: stage}
 			if stage == keylimestate.StageChecked {
-				web.Status.Policy = "omen-host-a"
+				web.Status.Policy = keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)
 			}
 		})
 		f.Keylime.ExplainPrograms(f.web.Keylime, "web", f.web.LastReport())

@@ -11,6 +11,8 @@ import (
 	"funlab.casa/omen/internal/shared/report"
 )
 
+var ownPolicy = keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)
+
 // explain returns the state of an attested host with attest_programs, whose list has the given answer.
 func explain(answer keylimestate.Programs, change func(*keylimestate.Record, *report.Report)) *Attestation {
 	answer.List = "list"
@@ -52,7 +54,7 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 		}
 	}
 	downgraded := func(record *keylimestate.Record, r *report.Report) {
-		withPolicy("omen-host-a")(record, r)
+		withPolicy(ownPolicy)(record, r)
 		*r = report.Report{}
 	}
 	resolving := answer{Stage: keylimestate.StageResolving}
@@ -88,9 +90,9 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 		{unlisted, func(r *keylimestate.Record, _ *report.Report) { r.Settings.Policy = "web" }, "omen runtime-policy add web LIST", false},
 		{unlisted, func(r *keylimestate.Record, _ *report.Report) { r.ListDigest = "newer" }, "is downloading", true},
 		{answer{Stage: keylimestate.StageBlocked, Detail: "the additions are signed"}, nil, "not checked: the additions are signed", false},
-		{answer{Stage: keylimestate.StageBlocked, Detail: "x", Assigned: true}, withPolicy("omen-host-a"), "does not follow its packages: x", false},
-		{answer{Stage: keylimestate.StageChecked, Detail: "x"}, withPolicy("omen-host-a"), "does not follow its packages: x", false},
-		{answer{Stage: keylimestate.StageChecked, Detail: "x", Refused: unresolved.Refused}, withPolicy("omen-host-a"), "add omen-local FILE.deb", false},
+		{answer{Stage: keylimestate.StageBlocked, Detail: "x", Assigned: true}, withPolicy(ownPolicy), "does not follow its packages: x", false},
+		{answer{Stage: keylimestate.StageChecked, Detail: "x"}, withPolicy(ownPolicy), "does not follow its packages: x", false},
+		{answer{Stage: keylimestate.StageChecked, Detail: "x", Refused: unresolved.Refused}, withPolicy(ownPolicy), "add omen-local FILE.deb", false},
 		{answer{Stage: keylimestate.StageChecked}, downgraded, "does not follow its packages: the host's omen-agent is too old", false},
 		{answer{Stage: keylimestate.StageChecked}, nil, "does not apply the host's own policy", true},
 	} {
@@ -103,7 +105,7 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 
 // A download is a part of every update, and apt's cache may hold refused packages that no one installs.
 func TestCheckedHostHasNoProblem(t *testing.T) {
-	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1, Detail: keylimestate.DownloadingDetail}, withPolicy("omen-host-a"))
+	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1, Detail: keylimestate.DownloadingDetail}, withPolicy(ownPolicy))
 	if a.Programs.Detail != "" || a.ProgramChecks() != ProgramsChecked || a.String() != "attested by Keylime (programs checked)" {
 		t.Errorf("got %s with %+v", a, a.Programs)
 	}
@@ -111,7 +113,7 @@ func TestCheckedHostHasNoProblem(t *testing.T) {
 
 func TestViolationHintNamesAdditions(t *testing.T) {
 	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked}, func(r *keylimestate.Record, _ *report.Report) {
-		r.Status = keylimestate.Status{State: keylimestate.Failing, Violation: true, Reason: "ima.validation.ima-ng.not_in_allowlist", Policy: "omen-host-a"}
+		r.Status = keylimestate.Status{State: keylimestate.Failing, Violation: true, Reason: "ima.validation.ima-ng.not_in_allowlist", Policy: ownPolicy}
 	})
 	if a.Command != "omen runtime-policy check omen-local web" || a.ProgramChecks() != ProgramsNotChecked {
 		t.Errorf("got %+v", a)

@@ -114,7 +114,7 @@ func TestAddCreatesOnlyLocalPolicy(t *testing.T) {
 
 func TestHostsOwnPolicyIsNeverWritten(t *testing.T) {
 	in := Inputs{Excludes: []string{"/opt/"}}
-	_, createErr := Create(t.Context(), "omen-host-new", in)
+	_, createErr := Create(t.Context(), keylimestate.HostPolicyPrefix+strings.Repeat("b", 64), in)
 	_, replaceErr := Replace(t.Context(), hostPolicy, in, nil)
 	_, addErr := Allow(t.Context(), hostPolicy, in)
 	for _, err := range []error{createErr, replaceErr, addErr} {

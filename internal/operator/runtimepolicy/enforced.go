@@ -10,6 +10,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -54,7 +55,7 @@ func CheckAllAllow(ctx context.Context, source string) error {
 	if err != nil {
 		return err
 	}
-	return checkEachAllows(ctx, tenant, slices.DeleteFunc(names, isBuiltByController), wanted)
+	return checkEachAllows(ctx, tenant, slices.DeleteFunc(names, keylimestate.IsHostPolicy), wanted)
 }
 
 func checkEachAllows(ctx context.Context, tenant policyStore, names []string, wanted rules) error {

@@ -32,12 +32,6 @@ func isPortableName(name string) bool {
 	return portableNamePattern.MatchString(name) && strings.Trim(name, ".") != ""
 }
 
-// isBuiltByController reports whether a policy is a host's own, which the controller builds again after a loss.
-// Other policies may have the same prefix, if Keylime's tools or an earlier omen have created them.
-func isBuiltByController(name string) bool {
-	return keylimestate.IsHostPolicy(name) && allowlist.IsSHA256(strings.TrimPrefix(name, keylimestate.HostPolicyPrefix))
-}
-
 // Exported describes an export.
 type Exported struct {
 	Directory string   `json:"directory"`
@@ -70,7 +64,7 @@ func exportPolicies(ctx context.Context, tenant policyStore, names []string, dir
 	defer func() { _ = os.RemoveAll(staging) }()
 	result := Exported{Directory: dir, Policies: []string{}}
 	for _, name := range slices.Sorted(slices.Values(names)) {
-		if isBuiltByController(name) {
+		if keylimestate.IsHostPolicy(name) {
 			continue
 		}
 		if !isPortableName(name) {

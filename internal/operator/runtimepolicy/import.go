@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/bom"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
@@ -126,7 +127,7 @@ func (i importer) importAll(ctx context.Context, names []string) (results []Impo
 }
 
 func (i importer) importOne(ctx context.Context, name string) (Outcome, error) {
-	if isBuiltByController(name) {
+	if keylimestate.IsHostPolicy(name) {
 		return Skipped, nil
 	}
 	text, saved, err := readExported(i.dir, name)

@@ -79,7 +79,7 @@ func runChange(ctx context.Context, name string, in Inputs, apply func(*change, 
 	}
 	if keylimestate.IsHostPolicy(name) {
 		return Result{}, errhint.Errorf(`to allow programs on a host with attest_programs, name the policy in its attest setting, or `+keylimestate.LocalPolicy+` for attest = true`,
-			"cannot change the runtime policy %q: Omen builds the policies whose names start with %q", name, keylimestate.HostPolicyPrefix)
+			"cannot change the runtime policy %q: Omen builds the policies that are named after a TPM ID", name)
 	}
 	wanted, err := in.read(ctx)
 	if err != nil {

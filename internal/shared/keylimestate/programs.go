@@ -48,8 +48,11 @@ func HostPolicyName(id attest.TPMID) string {
 	return HostPolicyPrefix + strings.TrimPrefix(string(id), "sha256-")
 }
 
-// IsHostPolicy reports whether name is reserved for the policies that the controller builds.
-func IsHostPolicy(name string) bool { return strings.HasPrefix(name, HostPolicyPrefix) }
+// IsHostPolicy reports whether name has the form of [HostPolicyName]. A site's own policies may have the prefix too.
+func IsHostPolicy(name string) bool {
+	id, hasPrefix := strings.CutPrefix(name, HostPolicyPrefix)
+	return hasPrefix && digestPattern.MatchString(id)
+}
 
 // Additions returns the name of the policy whose entries a host with [Settings.Programs] may run besides
 // its packages.
