@@ -123,7 +123,6 @@ ProtectClock=no
 ProtectControlGroups=no
 ProtectHostname=no
 ProtectKernelLogs=no
-ProtectKernelModules=no
 ProtectKernelTunables=no
 ProtectProc=default
 ProtectSystem=no

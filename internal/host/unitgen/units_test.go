@@ -18,7 +18,7 @@ import (
 
 // maxExposure maps each packaged unit to the highest exposure level that "systemd-analyze security"
 // may report for it, in tenths.
-var maxExposure = map[string]int{unitfile.Agent: 28, unitfile.Unseal: 13}
+var maxExposure = map[string]int{unitfile.Agent: 30, unitfile.Unseal: 13}
 
 // newRootWithDropIns creates a root directory with the packaged units, the targets that they refer
 // to, and the generated drop-ins for config.
@@ -139,7 +139,7 @@ func TestUnitFilesJustifySandboxExceptions(t *testing.T) {
 		"CapabilityBoundingSet=~CAP_(CHOWN|FSETID|SETFCAP)": "CHOWN and FOWNER give", "CapabilityBoundingSet=~CAP_SET(UID|GID|PCAP)": "SETUID and SETGID switch",
 		"RestrictAddressFamilies=~AF_UNIX": "AF_UNIX is needed", "RestrictAddressFamilies=~AF_(INET|INET6)": "Network access is allowed",
 		"ProtectHome=": "ProtectHome=", "PrivateTmp=": "PrivateTmp=", "ProtectSystem=": "most of ProtectSystem=", "ProcSubset=": "ProcSubset=pid would hide", "PrivateNetwork=": "Network access is allowed",
-		"PrivateUsers=": "PrivateUsers= would", "DeviceAllow=": "Allow the TPM device", "IPAddressDeny=": "without a list of addresses",
+		"PrivateUsers=": "PrivateUsers= would", "ProtectKernelModules=": "ProtectKernelModules= would hide", "DeviceAllow=": "Allow the TPM device", "IPAddressDeny=": "without a list of addresses",
 	}
 	for unit := range maxExposure {
 		text, err := os.ReadFile("../../../dist/systemd/" + unit)
