@@ -70,6 +70,7 @@ type fakeServer struct {
 	stage    keylimestate.Stage
 	refuse   func(packagelist.List, packagelist.Package) keylimestate.RefusalReason // may be nil
 	isSilent bool                                                                   // whether the controller is down
+	unlisted string                                                                 // a stray program that the additions lack
 	err      error
 	before   func() // runs before each request; may be nil
 
@@ -104,7 +105,10 @@ func (s *fakeServer) Read(context.Context, bao.PackageScope) (*keylimestate.Pack
 
 func (s *fakeServer) answer() {
 	list := s.list()
-	answer := keylimestate.Programs{Stage: s.stage, List: s.status.Digest}
+	answer := keylimestate.Programs{Stage: s.stage, List: s.status.Digest, Additions: packagelist.Digest(s.unlisted)}
+	if slices.Contains(list.Strays, s.unlisted) {
+		answer.Stage = keylimestate.StageUnlisted
+	}
 	var packages []packagelist.Package
 	for _, f := range list.Incoming {
 		packages = append(packages, f.Package)

@@ -57,9 +57,10 @@ func withoutReplaced(list packagelist.List) packagelist.List {
 	return list
 }
 
-// sampleStrays returns as many paths as a list can hold, and reports whether it has left any out. It prefers
-// /etc, which has the scheduled jobs, and then one path from each directory in turn.
+// sampleStrays returns as many paths as a list can hold, and reports whether a further list is needed. It
+// prefers /etc, and then one path from each directory in turn, so that the first answer shows the most causes.
 func sampleStrays(paths []string) (sample []string, hasMore bool) {
+	paths = slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return !packagelist.ValidPath(name) })
 	rank := map[string]int{} // a path's position in its directory; zero in /etc
 	seen := map[string]int{} // by directory
 	for _, name := range paths {
@@ -72,10 +73,10 @@ func sampleStrays(paths []string) (sample []string, hasMore bool) {
 	byRank := func(a, b string) int { return cmp.Compare(rank[a], rank[b]) }
 	for _, name := range slices.SortedStableFunc(slices.Values(paths), byRank) {
 		size += len(name)
-		hasRoom := len(sample) < packagelist.MaxStrays && size <= maxStraysSize
-		if hasRoom && packagelist.ValidPath(name) {
-			sample = append(sample, name)
+		if len(sample) == packagelist.MaxStrays || size > maxStraysSize {
+			break
 		}
+		sample = append(sample, name)
 	}
 	return sample, len(sample) < len(paths)
 }

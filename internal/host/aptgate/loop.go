@@ -49,16 +49,16 @@ type Loop struct {
 	stage     keylimestate.Stage
 	lastError string
 	scan      scan
+	cleared   clearedStrays
 
 	failingSince time.Time // zero after a success
 }
 
 // scan is the result of a search for stray programs.
 type scan struct {
-	time    time.Time
-	stamp   string
-	paths   []string
-	hasMore bool
+	time  time.Time
+	stamp string
+	paths []string
 }
 
 // NewLoop returns a loop that is idle until [Loop.Observe] gives it a gate.
@@ -125,6 +125,9 @@ func (l *Loop) step(ctx context.Context, now time.Time) {
 		l.scheduleRetry(err, now)
 		return
 	}
+	if current.Digest != l.digest { // a new list starts a new wait
+		l.since = now
+	}
 	l.digest = current.Digest
 	l.lastError = ""
 	l.schedule(current, now)
@@ -155,6 +158,7 @@ func (l *Loop) schedule(current stored, now time.Time) {
 	}
 	l.gate.Server.Forget()
 	l.scan = scan{}
+	l.cleared = clearedStrays{}
 	l.due = time.Time{}
 	if len(current.list.Incoming) > 0 {
 		l.due = current.list.Time.Add(hookListLifetime)
@@ -167,8 +171,7 @@ func (l *Loop) scanAndSync(ctx context.Context, stamp string, now time.Time) (st
 	if err != nil {
 		return stored{}, err
 	}
-	l.scan = scan{time: now, stamp: stamp}
-	l.scan.paths, l.scan.hasMore = sampleStrays(paths)
+	l.scan = scan{time: now, stamp: stamp, paths: paths}
 	return l.sync(ctx, stamp, now)
 }
 

@@ -167,6 +167,34 @@ func TestHostConsentsToAssignment(t *testing.T) {
 	h.wantWrites(writes)
 }
 
+func TestHostIsReadyOnlyAfterAllStraysHavePassed(t *testing.T) {
+	h := newHost(t, keylimestate.StageReboot)
+	for i := range 5*packagelist.MaxStrays + 1 {
+		h.Write(fmt.Sprintf("/opt/app/%04d", i), "#!/bin/sh\n", 0o755)
+	}
+	h.server.stage = keylimestate.StageAssigning
+	// The host must get through its six lists without slowing down, and then stop at the unlisted path.
+	runUntilStable := func(unlisted string) packagelist.List {
+		h.server.unlisted = unlisted
+		h.after(maxSyncInterval)
+		for range 8 {
+			h.after(checkInterval)
+		}
+		return h.server.list()
+	}
+	for _, unlisted := range []string{"/opt/app/0900", "/opt/app/0100"} { // the second change drops a path that had passed
+		if list := runUntilStable(unlisted); list.Ready || !slices.Contains(list.Strays, unlisted) || MayBeChecked(h.Dir) {
+			t.Fatalf("the additions lack %s, but the list is\n%s", unlisted, list)
+		}
+	}
+	if list := runUntilStable(""); !list.Ready || !slices.Equal(list.Strays, []string{"/opt/app/1000"}) {
+		t.Fatalf("the additions are complete, but the list is\n%s", list)
+	}
+	writes := h.server.writes
+	runUntilStable("")
+	h.wantWrites(writes)
+}
+
 func TestHookWithdrawsConsent(t *testing.T) {
 	h := newHost(t, keylimestate.StageAssigning)
 	h.server.refuseUnknown("unknown")

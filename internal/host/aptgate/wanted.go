@@ -28,12 +28,40 @@ func (l *Loop) wanted(ctx context.Context, current stored, stamp string, now tim
 		if l.needsScan(current, stamp, now) {
 			return list, errNeedsScan
 		}
-		list.Strays = l.scan.paths
-		list.MoreStrays = l.scan.hasMore
+		l.cleared.update(current)
+		list.Strays, list.MoreStrays = sampleStrays(l.cleared.omitFrom(l.scan.paths))
 	}
 	awaitsAnswer := current.list.Ready && current.answer() == nil
-	list.Ready = isAssigning || awaitsAnswer
+	list.Ready = (isAssigning || awaitsAnswer) && !list.MoreStrays
 	return list, nil
+}
+
+// clearedStrays are the stray programs that have passed the controller's check in earlier lists. A host with
+// more than one list can hold sends them in turn, and is ready only with the last.
+type clearedStrays struct {
+	additions string // digest of the additions that cover the paths
+	paths     map[string]bool
+}
+
+// update records the outcome for the stored list. Changed additions may no longer cover the earlier paths.
+func (c *clearedStrays) update(current stored) {
+	answer := current.answer()
+	if answer == nil {
+		return
+	}
+	if c.paths == nil || answer.Additions != c.additions {
+		*c = clearedStrays{additions: answer.Additions, paths: map[string]bool{}}
+	}
+	// The last paths stay in the list, so that the list stops changing.
+	if answer.Stage == keylimestate.StageAssigning && current.list.MoreStrays {
+		for _, name := range current.list.Strays {
+			c.paths[name] = true
+		}
+	}
+}
+
+func (c *clearedStrays) omitFrom(paths []string) []string {
+	return slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return c.paths[name] })
 }
 
 // needsScan reports whether the last search for stray programs is out of date.

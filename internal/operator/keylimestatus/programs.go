@@ -190,7 +190,7 @@ func (p *Programs) explainStage(answer keylimestate.Programs, r *report.Report) 
 	case keylimestate.StageBlocked:
 		p.ask(answer.Detail, tenantJournalHint)
 	case keylimestate.StageAssigning:
-		p.wait(withCause("the host has passed the check, and Omen is assigning its policy", answer.Detail))
+		p.wait(withCause("the host's IMA log has passed the check; Omen checks the programs on its disk, and then assigns the policy", answer.Detail))
 	default:
 		p.wait(withCause(resolvingDetail, answer.Detail))
 	}

@@ -38,7 +38,7 @@ type List struct {
 
 	// Strays are the paths of programs that no package owns, or that differ from their package.
 	Strays     []string
-	MoreStrays bool // whether the host has further stray programs that Strays omits
+	MoreStrays bool // whether the host has further stray programs for a later list
 }
 
 // Package identifies one version of a binary package.
