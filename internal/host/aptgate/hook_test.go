@@ -272,7 +272,6 @@ func TestLimitsDoNotBlockApt(t *testing.T) {
 		"many unknown installed packages":  {func(h *testHost) { h.fillDatabase(30); h.server.refuseUnknown("filler") }, "tool", "<nil>"},
 		"the cache exceeds the downloads":  {func(h *testHost) { h.fillCache(1); h.server.refuse = overLimit }, "tool", "<nil>"},
 		"the cache exceeds the list":       {func(h *testHost) { h.fillCache(30); h.fillDatabase(full - 20) }, "tool", "<nil>"},
-		"an upgrade with a full list":      {func(h *testHost) { h.fillDatabase(full) }, "filler1", "<nil>"},
 		"a new package with the full list": {func(h *testHost) { h.fillDatabase(full) }, "tool", "would exceed 5000 lines"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -280,6 +279,15 @@ func TestLimitsDoNotBlockApt(t *testing.T) {
 			tc.prepare(h)
 			wantContains(t, h.allow(dpkgtest.Build(t, tc.install, "2")), tc.want)
 		})
+	}
+}
+
+func TestUpgradeWithFullListOmitsReplacedVersions(t *testing.T) {
+	h := newHost(t, checked)
+	h.fillDatabase(packagelist.MaxLines - 6) // two incoming packages would make the list one line too long
+	must.OK(t, h.allow(dpkgtest.Build(t, "filler1", "2"), dpkgtest.Build(t, "filler2", "2")))
+	if !h.server.list().Partial {
+		t.Error("the controller may prune the programs that the upgrade still needs")
 	}
 }
 

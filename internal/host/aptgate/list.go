@@ -48,9 +48,9 @@ func fits(list packagelist.List) bool {
 }
 
 // withoutReplaced omits the installed versions of incoming packages, which halves the list of a release
-// upgrade. Their programs stay in the policy until the next prune, and the daemon names them again if the
-// upgrade fails.
+// upgrade. Their programs stay in the policy, and the daemon names them again if the upgrade fails.
 func withoutReplaced(list packagelist.List) packagelist.List {
+	list.Partial = true
 	list.Installed = slices.DeleteFunc(slices.Clone(list.Installed), func(p packagelist.Package) bool {
 		return slices.ContainsFunc(list.Incoming, func(f packagelist.File) bool { return f.Name == p.Name && f.Architecture == p.Architecture })
 	})

@@ -139,9 +139,9 @@ func (b *policyBuilder) exceedsLimit() bool {
 }
 
 // obsoletePrograms returns the entries that no listed package has. It returns none while the programs of
-// any package are unknown. Files in /etc never count, because dpkg leaves an obsolete conffile in place.
+// any package are unknown, or while the list omits packages. Files in /etc never count, because dpkg leaves an obsolete conffile in place.
 func (b *policyBuilder) obsoletePrograms() allowlist.List {
-	if b.pending > 0 || len(b.refused) > 0 {
+	if b.pending > 0 || len(b.refused) > 0 || b.list.Partial {
 		return nil
 	}
 	listed := b.listedPrograms()

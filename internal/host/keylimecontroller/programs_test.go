@@ -406,6 +406,9 @@ func TestPruneKeepsWhatHostMayStillNeed(t *testing.T) {
 			fakekeylime.OK(map[string]any{"ima_measurement_list": imaLog("ls=2"), "ima_measurement_list_entry": 9})), all},
 		"failing host": {fleetSteps["bad-log"], all},
 		"lost list":    {func(f *testFleet) { clear(f.lists) }, all},
+		"partial list": {func(f *testFleet) {
+			f.send(packagelist.List{Installed: packages("ls=2"), Incoming: incoming("sh=2"), Partial: true})
+		}, all},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCheckedFleet(t)

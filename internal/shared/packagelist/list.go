@@ -30,6 +30,8 @@ type List struct {
 	// Ready is set once apt on the host waits for answers, and is not running. Only then may the controller
 	// assign the host's policy for the first time.
 	Ready bool
+	// Partial is set if Installed omits the versions that Incoming replaces, because the list would be too long.
+	Partial bool
 
 	Installed   []Package
 	ConfigFiles []Package // removed but not purged, so that their files in /etc and their postrm remain

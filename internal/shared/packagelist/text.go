@@ -16,7 +16,8 @@ import (
 const (
 	versionLine        = "omen-package-list 1\n"
 	timeHeading        = "[time]"
-	readyHeading       = "[ready]" // has no lines
+	readyHeading       = "[ready]"   // has no lines
+	partialHeading     = "[partial]" // has no lines
 	installedHeading   = "[installed]"
 	configFilesHeading = "[config-files]"
 	incomingHeading    = "[incoming]"
@@ -37,6 +38,9 @@ func (l List) String() string {
 	}
 	if l.Ready {
 		text += readyHeading + "\n"
+	}
+	if l.Partial {
+		text += partialHeading + "\n"
 	}
 	text += section(installedHeading, l.Installed, Package.String) +
 		section(configFilesHeading, l.ConfigFiles, Package.String) +
@@ -89,6 +93,7 @@ func Parse(text string) (*List, error) {
 		if strings.HasPrefix(line, "[") {
 			heading = line
 			list.Ready = list.Ready || heading == readyHeading
+			list.Partial = list.Partial || heading == partialHeading
 			continue
 		}
 		isValid := list.add(heading, line)

@@ -17,6 +17,7 @@ const exampleText = `omen-package-list 1
 [time]
 2027-01-08T17:00:00.5Z
 [ready]
+[partial]
 [installed]
 bash amd64 5.2.37-2+b5
 libstdc++6 i386 1:14.2.0~rc1-19
@@ -35,7 +36,7 @@ curl amd64 8.14.1-2 aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa
 
 func exampleList() *List {
 	return &List{
-		Time: time.Date(2027, 1, 8, 17, 0, 0, 5e8, time.UTC), Ready: true,
+		Time: time.Date(2027, 1, 8, 17, 0, 0, 5e8, time.UTC), Ready: true, Partial: true,
 		Installed:   []Package{{"bash", "amd64", "5.2.37-2+b5"}, {"libstdc++6", "i386", "1:14.2.0~rc1-19"}},
 		ConfigFiles: []Package{{"ntp", "all", "4.2"}},
 		Incoming:    []File{{Package{"curl", "amd64", "8.14.1-2"}, strings.Repeat("a", 64)}},
@@ -66,20 +67,20 @@ func TestTextIgnoresOrderAndDuplicates(t *testing.T) {
 func TestParseRejectsInvalidText(t *testing.T) {
 	for name, c := range map[string]struct{ from, to, want string }{
 		"later version":         {"list 1", "list 2", "does not start with"},
-		"name like an option":   {"bash", "-bash", "line 6 "},
-		"slash in a name":       {"bash", "bash/../x", "line 6 "},
-		"slash in a version":    {"+b5", "/b5", "line 6 "},
-		"dots as architecture":  {"bash amd64", "bash ..", "line 6 "},
-		"long name":             {"bash", strings.Repeat("b", maxWordLength+1), "line 6 "},
-		"fourth field":          {"+b5", "+b5 x", "line 6 "},
-		"short digest":          {"aaaa\n", "\n", "line 11 "},
-		"relative path":         {`"/etc/cron`, `"etc/cron`, "line 16 "},
-		"path with dots":        {"/etc/cron", "/etc/../cron", "line 16 "},
-		"null byte in a path":   {"/etc/cron", `/etc/\x00`, "line 16 "},
-		"long path":             {"/etc/cron", "/" + strings.Repeat("e", MaxPathLength), "line 16 "},
-		"unquoted path":         {`"/etc/cron.weekly/x"`, "/etc/cron.weekly/x", "line 16 "},
-		"invalid diverter":      {"postgresql-common", "Postgres", "line 14 "},
-		"unknown section":       {"[config-files]", "[digests]", "line 9 "},
+		"name like an option":   {"bash", "-bash", "line 7 "},
+		"slash in a name":       {"bash", "bash/../x", "line 7 "},
+		"slash in a version":    {"+b5", "/b5", "line 7 "},
+		"dots as architecture":  {"bash amd64", "bash ..", "line 7 "},
+		"long name":             {"bash", strings.Repeat("b", maxWordLength+1), "line 7 "},
+		"fourth field":          {"+b5", "+b5 x", "line 7 "},
+		"short digest":          {"aaaa\n", "\n", "line 12 "},
+		"relative path":         {`"/etc/cron`, `"etc/cron`, "line 17 "},
+		"path with dots":        {"/etc/cron", "/etc/../cron", "line 17 "},
+		"null byte in a path":   {"/etc/cron", `/etc/\x00`, "line 17 "},
+		"long path":             {"/etc/cron", "/" + strings.Repeat("e", MaxPathLength), "line 17 "},
+		"unquoted path":         {`"/etc/cron.weekly/x"`, "/etc/cron.weekly/x", "line 17 "},
+		"invalid diverter":      {"postgresql-common", "Postgres", "line 15 "},
+		"unknown section":       {"[config-files]", "[digests]", "line 10 "},
 		"unknown empty section": {"[ready]", "[other]", "canonical"},
 		"wrong order":           {"bash", "zsh", "canonical"},
 		"text after a path":     {`weekly/x"`, `weekly/x" y`, "canonical"},
