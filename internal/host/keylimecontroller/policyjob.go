@@ -35,6 +35,7 @@ type policyJob struct {
 	uuid, address           string // of the Keylime agent
 	previous                keylimestate.Programs
 	prunes                  bool
+	isRestored              bool  // whether the stored policy is from a backup
 	obstacle                error // if set, the job only reports it
 
 	result atomic.Pointer[jobResult]
@@ -80,6 +81,7 @@ func (p *poll) newPolicyJob(h *hostState) *policyJob {
 		host: h.Name, policy: t.policy, additions: h.Settings.Additions(),
 		uuid: h.status.UUID, address: h.Settings.Address, previous: t.answer, obstacle: h.obstacleToOwnPolicy(),
 	}
+	job.isRestored = h.agent != nil && markerOf(*h.agent).IsRestored
 	if time.Now().After(t.pruneAt) {
 		job.prunes = h.status.State == keylimestate.Attested
 		t.pruneAt = time.Now().Add(pruneInterval)

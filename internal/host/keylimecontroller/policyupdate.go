@@ -131,9 +131,9 @@ func (r *jobRun) update(ctx context.Context) error {
 		Stage: keylimestate.StageChecked, Assigned: r.job.previous.Assigned,
 		List: r.listDigest, Additions: policy.Origin.Digest, Refused: slices.Concat(incoming, onHost),
 	}
-	// A policy that the verifier has lost needs the check too. It lacks the packages that the host has upgraded
-	// since it booted, and the additions may be lost as well.
-	if !answer.Assigned || !r.stored.exists {
+	// A policy that is lost or from a backup needs the check too. It lacks the packages that the host has upgraded
+	// since it booted. The additions and the host's list may be as old as the backup.
+	if !answer.Assigned || !r.stored.exists || r.job.isRestored {
 		if err := r.check(policy, len(onHost), &answer); err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (r *jobRun) update(ctx context.Context) error {
 	if answer.Stage == keylimestate.StageChecked && len(onHost) > 0 {
 		answer.Detail = fmt.Sprintf("the host has the package %s, which %s", onHost[0].Package, onHost[0].Reason.Describe())
 	}
-	// A lost policy stays away until the host has passed the check, because its agent would be added with it.
+	// Such a policy is not stored until the host has passed the check, because its agent would be added with it.
 	mayStore := !answer.Assigned || answer.Stage == keylimestate.StageChecked
 	if mayStore {
 		if err := r.store(ctx, policy); err != nil {

@@ -330,6 +330,23 @@ func TestLostPolicyIsRebuiltBeforeAgentIsAdded(t *testing.T) {
 	f.checkAssigned()
 }
 
+func TestPolicyFromBackupIsCheckedBeforeAgentIsAdded(t *testing.T) {
+	f := newCheckedFleet(t)
+	f.machine.IMALog = imaLog("ls=1", "ls=2") // the host has upgraded ls since the backup, which has its list too
+	f.agent().Metadata = strings.Replace(f.agent().Metadata, "{", `{"restored":true,`, 1)
+	f.apply("given-up restart")
+	f.settle()
+	f.checkAnswer("unlisted /usr/bin/ls assigned")
+	f.checkNotAdded()
+
+	f.send(packagelist.List{Installed: packages("ls=2", "sh=1")})
+	f.settle()
+	f.checkAssigned()
+	if strings.Contains(f.agent().Metadata, "restored") || f.web().Status.State != keylimestate.Attested {
+		t.Errorf("the agent has the metadata %s, and the status %+v", f.agent().Metadata, f.web().Status)
+	}
+}
+
 func TestPolicyThatVanishesAtLastMomentIsNotReplacedByNone(t *testing.T) {
 	f := newCheckedFleet(t)
 	f.agent().Metadata = strings.Replace(f.agent().Metadata, f.ownPolicy(), "", 1) // a restored database

@@ -19,9 +19,10 @@ const savedDataDir = "/var/lib/keylime-from-backup"
 const restartIMALogs = "UPDATE verifiermain SET boottime = 0, next_ima_ml_entry = 0, pcr10 = NULL"
 
 // pauseHostPolicies marks each healthy host with attest_programs as one that the verifier has given up on. Its
-// saved policy lacks the packages that it has installed since. The controller updates the policy, and only then
-// adds the Keylime agent again. The numbers are Keylime's state FAILED, and those in which it resumes polling.
-const pauseHostPolicies = `UPDATE verifiermain SET operational_state = 7, last_event_id = 'internal.verifier.not_reachable'
+// saved policy lacks the packages that it has installed since. The controller updates and checks the policy, and only
+// then adds the Keylime agent again. The numbers are Keylime's state FAILED, and those in which it resumes polling.
+const pauseHostPolicies = `UPDATE verifiermain SET operational_state = 7, last_event_id = 'internal.verifier.not_reachable',
+	meta_data = json_set(meta_data, '$.restored', json('true'))
 	WHERE operational_state IN (1, 3, 4, 5, 6) AND last_event_id IS NULL AND meta_data LIKE '%"` + keylimestate.HostPolicyPrefix + `%'`
 
 // PlaceKeylime restores the settings and databases of Keylime's servers, which must be stopped. It does nothing

@@ -22,8 +22,8 @@ func TestRestoredVerifierWaitsForHostsOwnPolicies(t *testing.T) {
 			('violation', 3, '{"policy":"omen-host-03"}'),
 			(NULL, 10, '{"policy":"omen-host-04"}')`)
 	must.OK(t, placeDatabases(t.Context(), m.Machine, m.Path(savedDataDir)))
-	const want = "7|internal.verifier.not_reachable\n3|\n9|violation\n3|violation\n10|"
-	if got := m.sql(database, "SELECT operational_state, last_event_id FROM verifiermain"); got != want {
+	const want = "7|internal.verifier.not_reachable|true\n3||\n9|violation|\n3|violation|\n10||"
+	if got := m.sql(database, "SELECT operational_state, last_event_id, json_type(meta_data, '$.restored') FROM verifiermain"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
