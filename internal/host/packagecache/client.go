@@ -22,8 +22,10 @@ import (
 const (
 	// MaxDigests limits the distinct programs of one request's packages.
 	MaxDigests = 40_000
-	// maxDigestsRead limits the work for one request, including duplicates and the programs of removed packages.
+	// maxDigestsRead limits the work for one request, including duplicates.
 	maxDigestsRead = 10 * MaxDigests
+	// skipsPerRead is the number of skipped digests that count as one. A server can have a hundred removed kernels.
+	skipsPerRead = 10
 
 	errorRetryDelay   = 30 * time.Second
 	refusalRetryDelay = 15 * time.Minute
@@ -172,15 +174,16 @@ func (c *Client) readResults(wants []Want, last answer, results []Result) error 
 			results[i] = Result{State: Refused, Reason: keylimestate.RefusedLimit}
 			continue
 		}
-		cached, err := readRecord(packages, want)
+		cached, skipped, err := readWanted(packages, want)
 		if err != nil {
 			return fmt.Errorf("read the programs of %s: %w", want.Package, err)
 		}
+		quota.read += skipped / skipsPerRead
 		mayLackBuild := last.Failed[i] && want.SHA256 == ""
 		switch {
 		case cached.covers(want) && !mayLackBuild:
 			markUsed(packages, digest(want.Package))
-			results[i] = quota.admit(want, cached.programs)
+			results[i] = quota.admit(cached.programs)
 		case last.Refused[i] != "":
 			results[i] = Result{State: Refused, Reason: knownReason(last.Refused[i])}
 		}
@@ -208,11 +211,8 @@ func (q *digestQuota) isExceeded() bool {
 }
 
 // admit returns the result for a package that is in the cache.
-func (q *digestQuota) admit(want Want, programs allowlist.List) Result {
+func (q *digestQuota) admit(programs allowlist.List) Result {
 	q.read += len(programs)
-	if want.ConfigFiles {
-		maps.DeleteFunc(programs, func(e allowlist.Entry, _ bool) bool { return !allowlist.SurvivesRemoval(e.Path) })
-	}
 	if q.distinct == nil {
 		q.distinct = allowlist.List{}
 	}

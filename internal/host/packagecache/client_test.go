@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -104,12 +105,15 @@ func TestDigestsAreLimited(t *testing.T) {
 	f.expect("resolved limit limit")(f.ask("web", small, large, larger))
 	f.expect("resolved resolved")(f.ask("web", small, removed))
 
-	var many []Want
-	for range maxDigestsRead/MaxDigests + 1 {
-		many = append(many, removed)
+	stateAfter := func(count int, want Want) State {
+		return must.Get(f.ask("web", slices.Repeat([]Want{want}, count)...))(t)[count-1].State
 	}
-	if results := must.Get(f.ask("web", many...))(t); results[len(many)-1].State != Refused {
+	const tooMany = maxDigestsRead/MaxDigests + 1
+	if stateAfter(tooMany, large) != Refused || stateAfter(tooMany*skipsPerRead, removed) != Refused {
 		t.Error("the client reads any number of digests")
+	}
+	if stateAfter(tooMany, removed) != Resolved { // as large as a hundred kernels
+		t.Error("removed kernels block every installation")
 	}
 }
 

@@ -100,14 +100,26 @@ func readFile(dir *safefs.Dir, name string) ([]byte, error) {
 // readRecord returns an empty record if the file is missing or corrupt, so that the unit writes it again.
 func readRecord(packages *safefs.Dir, want Want) (record, error) {
 	content, err := readFile(packages, digest(want.Package))
-	if err != nil {
-		return record{}, err
-	}
 	builds, list, _ := bytes.Cut(content, []byte("\n"))
-	if programs, err := allowlist.DecodeList(list); err == nil {
-		return record{builds: strings.Fields(string(builds)), programs: programs}, nil
+	return decodeRecord(builds, list), err
+}
+
+// readWanted is like [readRecord], but skips the programs that the host has removed, and returns their number.
+func readWanted(packages *safefs.Dir, want Want) (wanted record, skipped int, err error) {
+	content, err := readFile(packages, digest(want.Package))
+	builds, list, _ := bytes.Cut(content, []byte("\n"))
+	if want.ConfigFiles {
+		list, skipped = allowlist.SurvivingLines(list)
 	}
-	return record{}, nil
+	return decodeRecord(builds, list), skipped, err
+}
+
+func decodeRecord(builds, list []byte) record {
+	programs, err := allowlist.DecodeList(list)
+	if err != nil {
+		return record{}
+	}
+	return record{builds: strings.Fields(string(builds)), programs: programs}
 }
 
 // readAnswer returns an empty answer if the file is missing or corrupt.

@@ -83,7 +83,8 @@ func TestOnlyConfigurationAndPostrmSurviveRemoval(t *testing.T) {
 	if len(programs) != 9 {
 		t.Errorf("got:\n%s", programs.Encode())
 	}
-	maps.DeleteFunc(programs, func(e Entry, _ bool) bool { return !SurvivesRemoval(e.Path) })
+	surviving, _ := SurvivingLines(programs.Encode())
+	programs = must.Get(DecodeList(surviving))(t)
 	if got := sortedPaths(programs); !slices.Equal(got, []string{"/etc/cron.weekly/tool", "/var/lib/dpkg/info/tool:amd64.postrm"}) {
 		t.Errorf("got %q", got)
 	}

@@ -45,8 +45,25 @@ const (
 	scriptsDir    = "/var/lib/dpkg/info/"
 )
 
-// SurvivesRemoval reports whether a package's program stays on a host until the package is purged.
-func SurvivesRemoval(name string) bool {
+// SurvivingLines returns the lines of an encoded list whose programs stay on a host until their package is purged,
+// and the number of the other lines. It keeps a malformed line, so that [DecodeList] reports it.
+func SurvivingLines(list []byte) (kept []byte, skipped int) {
+	for line := range strings.Lines(string(list)) {
+		line, isComplete := strings.CutSuffix(line, "\n")
+		_, name, hasName := strings.Cut(line, "  ")
+		switch {
+		case !isComplete:
+			kept = append(kept, line...)
+		case !hasName || survivesRemoval(name):
+			kept = append(kept, line+"\n"...)
+		default:
+			skipped++
+		}
+	}
+	return kept, skipped
+}
+
+func survivesRemoval(name string) bool {
 	isPostrm := strings.HasPrefix(name, scriptsDir) && strings.HasSuffix(name, ".postrm")
 	return isPostrm || strings.HasPrefix(name, "/etc/")
 }
