@@ -19,10 +19,15 @@ import (
 type allowPackagesCommand struct {
 	Apt  bool `help:"Read the names of the package files from standard input, as apt writes them." xor:"source" required:""`
 	Dpkg int  `help:"Take the package files from the command line of this dpkg process." xor:"source" required:"" placeholder:"PID"`
+
+	Diversions bool `help:"Wait for the programs that dpkg has just diverted." xor:"source" required:""`
 }
 
 // Run waits until the packages that apt or dpkg is about to install are allowed. Its failure stops them.
 func (c *allowPackagesCommand) Run(inv *invocation) error {
+	if c.Diversions {
+		return allowDiversions(inv)
+	}
 	paths, err := c.packageFiles()
 	if err != nil {
 		return errhint.Errorf(aptgate.Hint, "find the package files: %w", err)
@@ -37,6 +42,23 @@ func (c *allowPackagesCommand) Run(inv *invocation) error {
 	}
 	defer a.WakeDaemon() // it reports the alarm, or its end
 	return a.PackageGate().Allow(inv.ctx, paths)
+}
+
+func allowDiversions(inv *invocation) error {
+	isTarget, err := dpkg.System{}.IsTarget(os.Getenv)
+	if !isTarget {
+		return err
+	}
+	gate := &aptgate.Gate{Log: inv.log}
+	if a, err := inv.newAgent(); err == nil {
+		gate = a.PackageGate()
+	} else {
+		gate.Server = unconfiguredServer{err}
+	}
+	if err := gate.AllowDiversions(inv.ctx); err != nil {
+		return fmt.Errorf("running a newly diverted program is a violation until omen-agent.service has reported it: %w", err)
+	}
+	return nil
 }
 
 func (c *allowPackagesCommand) packageFiles() ([]string, error) {

@@ -41,10 +41,11 @@ func TestMain(m *testing.M) {
 // forwardHook finds the package files, and leaves the decision to the gate in the test's process.
 func forwardHook(args []string) (err error) {
 	var paths []string
-	if args[0] == "--apt" {
+	switch args[0] {
+	case "--apt":
 		input, _ := io.ReadAll(os.Stdin)
 		paths = strings.Fields(string(input))
-	} else {
+	case "--dpkg":
 		pid, _ := strconv.Atoi(args[1])
 		if paths, err = (dpkg.System{Root: os.Getenv("TEST_ROOT")}).Incoming(pid, os.Getenv); err != nil {
 			return err
@@ -57,7 +58,7 @@ func forwardHook(args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	json.NewEncoder(conn).Encode(paths)
+	json.NewEncoder(conn).Encode(append(args[:1], paths...))
 	if reply, _ := io.ReadAll(conn); string(reply) != "<nil>" {
 		return fmt.Errorf("%s", reply)
 	}
@@ -184,10 +185,14 @@ func (h *testHost) installHooks() {
 			if err != nil {
 				return
 			}
-			var paths []string
-			json.NewDecoder(conn).Decode(&paths)
+			var args []string
+			json.NewDecoder(conn).Decode(&args)
 			h.mu.Lock()
-			fmt.Fprint(conn, h.allow(paths...))
+			if args[0] == "--diversions" {
+				fmt.Fprint(conn, h.gate.allowDiversions(h.t.Context(), h.limits))
+			} else {
+				fmt.Fprint(conn, h.allow(args[1:]...))
+			}
 			h.mu.Unlock()
 			conn.Close()
 		}

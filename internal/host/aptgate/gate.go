@@ -98,6 +98,7 @@ func (g *Gate) write(ctx context.Context, r *record, list packagelist.List) (sto
 		return stored{}, FinalError{err}
 	}
 	r.Allowed = allowance{}
+	r.Diverted = targets(list.Diversions)
 	r.MayBeChecked = r.MayBeChecked || list.Ready
 	if err := r.save(); err != nil {
 		return stored{}, FinalError{fmt.Errorf("save the state: %w", err)}

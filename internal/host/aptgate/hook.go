@@ -31,11 +31,14 @@ type timeouts struct {
 	poll       time.Duration // between two requests
 }
 
+func hookTimeouts() timeouts {
+	return timeouts{answer: 10 * time.Minute, otherFiles: 5 * time.Minute, outage: 2 * time.Minute, unchecked: 30 * time.Second, poll: 3 * time.Second}
+}
+
 // Allow returns nil once the package files at paths may be installed. Otherwise it raises an alarm, and
 // returns the reason.
 func (g *Gate) Allow(ctx context.Context, paths []string) error {
-	limits := timeouts{answer: 10 * time.Minute, otherFiles: 5 * time.Minute, outage: 2 * time.Minute, unchecked: 30 * time.Second, poll: 3 * time.Second}
-	return g.allow(ctx, paths, limits)
+	return g.allow(ctx, paths, hookTimeouts())
 }
 
 func (g *Gate) allow(ctx context.Context, paths []string, limits timeouts) error {
@@ -80,7 +83,7 @@ type request struct {
 	record *record
 	limits timeouts
 
-	files      []packagelist.File // what apt is about to install
+	files      []packagelist.File // what apt is about to install; none in a request for diversions
 	current    stored
 	waitingFor string // the last message about the wait
 }
@@ -185,7 +188,7 @@ func (q *request) submit(ctx context.Context, list packagelist.List) error {
 // awaitAnswer waits until the controller has answered the stored list. One undecided file holds back that
 // answer, so it waits less for a list with other files than the request's.
 func (q *request) awaitAnswer(ctx context.Context) error {
-	hasOtherFiles := !isSubset(q.current.list.Incoming, q.files)
+	hasOtherFiles := len(q.files) > 0 && !isSubset(q.current.list.Incoming, q.files)
 	start := time.Now()
 	for q.current.answer() == nil {
 		if hasOtherFiles && time.Since(start) > q.limits.otherFiles {
@@ -260,7 +263,10 @@ func (q *request) announce(message, reason string) {
 }
 
 func (q *request) subject() string {
-	if len(q.files) == 1 {
+	switch len(q.files) {
+	case 0:
+		return "the diverted programs"
+	case 1:
 		return q.files[0].Name + " " + q.files[0].Version
 	}
 	return termsafe.Count(len(q.files), "package")

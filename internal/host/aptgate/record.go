@@ -34,6 +34,7 @@ type record struct {
 	MayBeChecked bool      `json:"may_be_checked,omitempty"` // whether apt needs an answer
 	Allowed      allowance `json:"allowed,omitzero"`
 	Refused      refusal   `json:"refused,omitzero"`
+	Diverted     []string  `json:"diverted,omitempty"` // the targets of the diversions that the hook need not ask for
 
 	path  string
 	saved string // the content of the file

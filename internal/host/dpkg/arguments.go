@@ -25,18 +25,21 @@ var optionsWithValue = []string{
 // installs into another root, or if a frontend such as apt, which has its own hook, has started dpkg.
 func (s System) Incoming(pid int, getenv func(string) string) ([]string, error) {
 	isFromFrontend := getenv("DPKG_FRONTEND_LOCKED") != "" && getenv("DPKG_HOOK_ACTION") == "unpack"
-	root, err := filepath.Abs(cmp.Or(getenv("DPKG_ROOT"), "/"))
-	if err != nil {
+	isTarget, err := s.IsTarget(getenv)
+	if isFromFrontend || !isTarget {
 		return nil, err
-	}
-	if isFromFrontend || root != s.path() {
-		return nil, nil
 	}
 	commandLine, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if err != nil {
 		return nil, err
 	}
 	return archives(string(commandLine))
+}
+
+// IsTarget reports whether the dpkg that has started a hook works on this system, and not on another root.
+func (s System) IsTarget(getenv func(string) string) (bool, error) {
+	root, err := filepath.Abs(cmp.Or(getenv("DPKG_ROOT"), "/"))
+	return err == nil && root == s.path(), err
 }
 
 // archives leaves out missing files, which dpkg reports itself.

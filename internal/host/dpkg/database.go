@@ -10,6 +10,7 @@ package dpkg
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -95,6 +96,15 @@ func parseStatus(output string) (list packagelist.List) {
 func (s System) diversions() ([]packagelist.Diversion, error) {
 	data, err := os.ReadFile(s.path(adminDir, "diversions"))
 	return parseDiversions(string(data)), safefs.IgnoreNotExist(err)
+}
+
+// DivertedPrograms returns the diversions that have moved a program.
+func (s System) DivertedPrograms() ([]packagelist.Diversion, error) {
+	diversions, err := s.diversions()
+	return slices.DeleteFunc(diversions, func(d packagelist.Diversion) bool {
+		info, err := os.Lstat(s.path(d.To))
+		return err != nil || !info.Mode().IsRegular() || !mayRun(s.path(d.To), fs.FileInfoToDirEntry(info))
+	}), err
 }
 
 func parseDiversions(text string) (diversions []packagelist.Diversion) {

@@ -28,7 +28,8 @@ const (
 // The contents of the hooks.
 const (
 	AptHook  = hookComment + `DPkg::Pre-Install-Pkgs { "` + hookCommand + ` --apt"; };` + "\n"
-	DpkgHook = hookComment + "pre-invoke=case $DPKG_HOOK_ACTION in install|unpack) " + hookCommand + " --dpkg $PPID;; esac\n"
+	DpkgHook = hookComment + "pre-invoke=case $DPKG_HOOK_ACTION in install|unpack) " + hookCommand + " --dpkg $PPID;; esac\n" +
+		"post-invoke=" + hookCommand + " --diversions || true\n" // it is too late to refuse anything
 )
 
 type hook struct{ path, text string }
