@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/shared/packagelist"
 )
@@ -63,7 +65,8 @@ func mayRun(path string, entry fs.DirEntry) bool {
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	file, err := os.Open(path)
+	// A user may have replaced the file with a FIFO since the walk has seen it.
+	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
