@@ -16,9 +16,10 @@ import (
 
 const (
 	// A page ends after this many hosts, or once it has this many bytes in its packed form, which is the
-	// larger form. omen-agent accepts responses of 1 MiB.
-	maxKeylimePageHosts = 1000
-	maxKeylimePageBytes = 500_000
+	// larger form. omen-agent accepts responses of 1 MiB. Ordinary hosts reach the first limit, also with
+	// attest_programs, so that setting costs a poll no further request.
+	maxKeylimePageHosts = 600
+	maxKeylimePageBytes = 900_000
 
 	// The controller's last poll counts as stale after maxMissedPolls intervals, plus
 	// pollGracePeriod to allow for a slow poll.

@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/openbao/openbao/sdk/v2/logical"
 
+	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -55,5 +57,24 @@ func TestLargestKeylimePagesFitLimitOfAgent(t *testing.T) {
 	plain.Removals = nil // the unpacked response has an empty list
 	if !reflect.DeepEqual(packed, plain) {
 		t.Error("the packed pages differ from the plain pages")
+	}
+}
+
+func TestAttestProgramsNeedsNoFurtherKeylimePage(t *testing.T) {
+	digest := strings.Repeat("0", 64)
+	id := attest.TPMID("sha256-" + digest)
+	revision := time.Now().UnixNano()
+	h := keylimestate.Host{Name: "web123.rack45.example.test", TPMIDs: []attest.TPMID{id}, ProvenTPMID: id, Active: true, Record: keylimestate.Record{
+		Settings: &keylimestate.Settings{Address: "192.0.2.100", Programs: true, Revision: revision},
+		Binding:  &keylimestate.Binding{UUID: digest, TPMID: id, AK: digest, Address: "192.0.2.100:9002", Managed: true, Revision: revision},
+		Status: keylimestate.Status{
+			State: keylimestate.Attested, UUID: digest, Added: true, Address: "192.0.2.100", Policy: keylimestate.HostPolicyName(id),
+			Checks: keylimestate.ChecksPrograms, IMA: keylimestate.IMAHasPrograms, IMAPCR: keylimestate.IMAPCRRequired,
+		},
+		ListDigest: digest,
+		Programs:   &keylimestate.Programs{Stage: keylimestate.StageChecked, Assigned: true, List: digest, Additions: digest},
+	}}
+	if size := must.Get(packedSize(h))(t); size*maxKeylimePageHosts > maxKeylimePageBytes {
+		t.Errorf("%d hosts of %d bytes do not fit into a page", maxKeylimePageHosts, size)
 	}
 }

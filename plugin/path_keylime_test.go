@@ -170,7 +170,7 @@ func TestInvalidKeylimeWritesChangeNothing(t *testing.T) {
 func TestKeylimeHostsAreReadInPages(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	setUpControllerFleet(t, f)
-	const hosts = 120
+	const hosts = 240
 	for n := 100; n < 100+hosts; n++ {
 		f.write(fmt.Sprint("host/h", n), map[string]any{"tpm_ids": fakeTPMID(n), "roles": "allow-list"})
 		update := newKeylimeUpdate(n, true, keylimestate.Attested)

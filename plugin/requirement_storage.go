@@ -68,7 +68,8 @@ func removeRequirement(ctx context.Context, s logical.Storage, name string) erro
 
 // listUnenrolledRequirements returns the requirements of names that have no host yet.
 func listUnenrolledRequirements(ctx context.Context, rd recordReader) (map[string]keylimestate.Requirement, error) {
-	names, err := rd.storage.ListPage(ctx, keylimeUnenrolledPrefix, "", maxKeylimePageHosts)
+	const maxListed = 1000
+	names, err := rd.storage.ListPage(ctx, keylimeUnenrolledPrefix, "", maxListed)
 	if err != nil {
 		return nil, err
 	}
