@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -158,6 +159,16 @@ func (g *guest) startsToBoot() bool {
 	deadline := time.Now().Add(kvmTimeout)
 	wait.For(g.t, guestTimeout, "the start of the boot", func() bool { return started() || g.qemu.hasExited() || time.Now().After(deadline) })
 	return started()
+}
+
+// waitForNetwork waits until the guest's kernel refuses a connection to a closed port.
+func (g *guest) waitForNetwork() {
+	g.t.Helper()
+	wait.For(g.t, guestTimeout, "the guest's network", func() bool {
+		dialer := net.Dialer{Timeout: time.Second}
+		_, err := dialer.DialContext(g.t.Context(), "tcp", hostAddress(g.name)+":9")
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
 }
 
 // waitForBoot waits until systemd has finished booting, and checks Secure Boot.

@@ -259,9 +259,18 @@ func (s *programsSite) bootNewKernel() {
 
 // rebootQuickly reboots a guest that has only just booted. Keylime's Rust agent sends no boot time, so without Omen's
 // delay, the verifier would continue the old IMA log, and fail the guest with ima.pcr_mismatch.
+//
+// An emulated reboot outlasts the verifier's retries. So the verifier is paused until the guest is back on the
+// network, and sees a reboot that takes no time.
 func (s *programsSite) rebootQuickly() {
 	oldLength := s.guest.mustRun("wc -l <" + kernelIMALog)
-	s.guest.reboot()
+	const verifierPIDs = "$(grep -ls 'bin/keylime_verifie[r]' /proc/[0-9]*/cmdline | cut -d / -f 3)"
+	s.mustRun("systemctl stop omen-agent.service && kill -STOP " + verifierPIDs)
+	s.guest.shutDown()
+	s.guest.powerOn()
+	s.guest.waitForNetwork()
+	s.mustRun("kill -CONT " + verifierPIDs + " && systemctl start --no-block omen-agent.service")
+	s.guest.waitForBoot()
 	// The boot has finished without waiting for the Keylime agent.
 	s.guest.runAndMatch("3", "systemctl is-active keylime_agent.service", "^inactive$")
 	// The verifier starts again by itself if the new log is shorter than the old one.
