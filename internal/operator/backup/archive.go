@@ -9,6 +9,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json/v2"
+	"fmt"
 	"io"
 	"time"
 
@@ -75,6 +76,9 @@ func writeArchive(w io.Writer, keys *machineKeys, manifest *Manifest, addFiles f
 	text, err := json.Marshal(manifest)
 	if err != nil {
 		return err
+	}
+	if len(text) > maxManifestSize { // no restore would open the archive
+		return fmt.Errorf("the list of the %d files that were left out is too long", len(manifest.LeftOut))
 	}
 	for _, member := range []struct {
 		name    string

@@ -23,6 +23,7 @@ const (
 	registrarDatabase = "reg_data.sqlite"
 
 	keylimeDataDir = "/var/lib/keylime" // on the host, or in a container
+	certStore      = "tpm_cert_store"   // in keylimeDataDir
 	quadletDir     = "/etc/containers/systemd"
 )
 
@@ -125,7 +126,8 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 			return err
 		}
 	}
-	return c.addTreeFrom(KeylimeData, "/tpm_cert_store", filepath.Join(dir, "tpm_cert_store"), nil)
+	isOutsideStore := func(name string) bool { return !strings.HasPrefix(name+"/", "/"+certStore+"/") }
+	return untrustedTree{collector: c, group: KeylimeData, title: "Keylime's " + certStore, skip: isOutsideStore}.add("/", dir)
 }
 
 // KeylimeDataDir returns the directory of the host in which Keylime's servers keep their databases.
@@ -165,7 +167,11 @@ func composeDataDir(ctx context.Context) (string, error) {
 
 // addDatabase adds a copy of an SQLite database from one moment, whether or not its server runs.
 func (c *collector) addDatabase(ctx context.Context, name, source string) error {
-	header, err := newHeader(KeylimeData, "/"+name, source)
+	original, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	header, err := newHeader(KeylimeData, "/"+name, original)
 	if err != nil {
 		return err
 	}

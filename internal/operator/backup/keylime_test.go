@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -36,5 +37,45 @@ func TestInstalledButUnusedKeylimeIsNoServer(t *testing.T) {
 	manifest := new(Manifest)
 	if saved := must.Get(collectFiles(t, m, manifest))(t); len(saved) > 0 || manifest.Keylime != nil {
 		t.Errorf("saved %q", saved)
+	}
+}
+
+func TestKeylimeServerCannotAddRootsFilesToBackup(t *testing.T) {
+	testenv.Require(t, testenv.Program("sqlite3"))
+	const store = keylimeDataDir + "/tpm_cert_store"
+	for name, tc := range map[string]struct{ symlink, target, leftOut string }{
+		"file in the store": {store + "/vendor/token.pem", "/root/token", "the symlinks in Keylime's tpm_cert_store"},
+		"whole store":       {store, "/root", "the symlinks in Keylime's tpm_cert_store"},
+		"settings":          {"/etc/keylime/open/token.conf", "/root/token", "the symlinks in /etc/keylime/open"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine(t, files{
+				keylimeDataDir + "/" + VerifierDatabase: "", store + "/vendor/ca.pem": "vendor", "/root/token": "secret",
+				"/etc/keylime/open/site.conf": "site", "/srv/logging.conf": "linked by root",
+			})
+			must.OK(t, os.Chmod(m.Path("/etc/keylime/open"), 0o777))
+			must.OK(t, os.Symlink(m.Path("/srv/logging.conf"), m.Path("/etc/keylime/logging.conf")))
+			must.OK(t, os.RemoveAll(m.Path(tc.symlink)))
+			must.OK(t, os.Symlink(m.Path(tc.target), m.Path(tc.symlink)))
+			manifest := new(Manifest)
+			saved := must.Get(collectFiles(t, m, manifest))(t)
+			for name, content := range saved {
+				if content == "secret" {
+					t.Errorf("%s has root's file", name)
+				}
+			}
+			if len(manifest.LeftOut) != 1 || !strings.HasPrefix(manifest.LeftOut[0], tc.leftOut) {
+				t.Errorf("left out: %q", manifest.LeftOut)
+			}
+			want := files{"keylime/etc/keylime/open/site.conf": "site", "keylime/etc/keylime/logging.conf": "linked by root"}
+			if tc.symlink != store {
+				want["keylime-data/tpm_cert_store/vendor/ca.pem"] = "vendor"
+			}
+			for name, content := range want {
+				if saved[name] != content {
+					t.Errorf("%s has %q, want %q", name, saved[name], content)
+				}
+			}
+		})
 	}
 }

@@ -68,6 +68,15 @@ func TestIsSSHKey(t *testing.T) {
 	}
 }
 
+func TestArchiveThatNoRestoreCouldOpenIsAnError(t *testing.T) {
+	_, signer, _ := ed25519.GenerateKey(nil)
+	keys := &machineKeys{KeyID: "id", recipient: must.Get(age.GenerateHybridIdentity())(t).Recipient(), signer: signer}
+	manifest := &Manifest{LeftOut: []string{strings.Repeat("x", maxManifestSize)}}
+	if err := writeArchive(new(bytes.Buffer), keys, manifest, func(*tar.Writer) error { return nil }); err == nil {
+		t.Error("the archive was written")
+	}
+}
+
 func FuzzReadManifest(f *testing.F) {
 	_, signer, _ := ed25519.GenerateKey(nil)
 	keys := &machineKeys{KeyID: "id", recipient: must.Get(age.GenerateHybridIdentity())(f).Recipient(), signer: signer}

@@ -15,13 +15,10 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// addTree adds a file, or a directory with all its files, if it exists. skip may be nil.
+// addTree adds a file, or a directory with all its files, if it exists. skip may be nil. It saves the content of
+// a symlink to a file, but does not enter a symlink to a directory below name.
 func (c *collector) addTree(group Group, name string, skip func(name string) bool) error {
-	return c.addTreeFrom(group, name, c.Path(name), skip)
-}
-
-// addTreeFrom saves the content of a symlink to a file, but does not enter a symlink to a directory below source.
-func (c *collector) addTreeFrom(group Group, name, source string, skip func(name string) bool) error {
+	source := c.Path(name)
 	info, err := os.Stat(source)
 	if err != nil {
 		return safefs.IgnoreNotExist(err)
@@ -32,18 +29,20 @@ func (c *collector) addTreeFrom(group Group, name, source string, skip func(name
 	if !info.IsDir() {
 		return nil
 	}
+	if group == KeylimeSettings && safefs.CheckRootOwned(source, info) != nil {
+		return untrustedTree{collector: c, group: group, title: name, skip: skip}.add(name, source)
+	}
 	entries, err := os.ReadDir(source)
 	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
 		child := path.Join(name, entry.Name())
-		childSource := filepath.Join(source, entry.Name())
 		isSkipped := skip != nil && skip(child)
-		if isSkipped || isSymlinkToDirectory(entry, childSource) {
+		if isSkipped || isSymlinkToDirectory(entry, c.Path(child)) {
 			continue
 		}
-		if err := c.addTreeFrom(group, child, childSource, skip); err != nil {
+		if err := c.addTree(group, child, skip); err != nil {
 			return err
 		}
 	}
@@ -55,7 +54,7 @@ func isSymlinkToDirectory(entry fs.DirEntry, path string) bool {
 	return entry.Type() == fs.ModeSymlink && err == nil && info.IsDir()
 }
 
-// addFile adds the file at source under name, after its directory.
+// addFile adds the file at source under name.
 func (c *collector) addFile(group Group, name, source string) error {
 	if !path.IsAbs(name) {
 		return fmt.Errorf("the path %s is relative", name)
@@ -64,6 +63,15 @@ func (c *collector) addFile(group Group, name, source string) error {
 	if err != nil {
 		return err
 	}
+	info, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	return c.addContent(group, name, source, info, content)
+}
+
+// addContent adds a file that was read from source, after its directory, unless no backup may have it.
+func (c *collector) addContent(group Group, name, source string, info fs.FileInfo, content []byte) error {
 	if keylime.IsManaged(content) { // omen-agent writes it again, together with the certificates that it names
 		return nil
 	}
@@ -75,15 +83,19 @@ func (c *collector) addFile(group Group, name, source string) error {
 		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which may be an SSH key, because it has no certificate and no server's configuration names it")
 		return nil
 	}
-	if err := c.addEntry(group, path.Dir(name), filepath.Dir(source), nil); err != nil {
+	dirInfo, err := os.Stat(filepath.Dir(source))
+	if err != nil {
 		return err
 	}
-	return c.addEntry(group, name, source, content)
+	if err := c.addEntry(group, path.Dir(name), dirInfo, nil); err != nil {
+		return err
+	}
+	return c.addEntry(group, name, info, content)
 }
 
-// addEntry adds one file or directory with the owner and mode of source, unless the archive has it already.
-func (c *collector) addEntry(group Group, name, source string, content []byte) error {
-	header, err := newHeader(group, name, source)
+// addEntry adds one file or directory with the owner and mode in info, unless the archive has it already.
+func (c *collector) addEntry(group Group, name string, info fs.FileInfo, content []byte) error {
+	header, err := newHeader(group, name, info)
 	if err != nil {
 		return err
 	}
@@ -103,11 +115,7 @@ func (c *collector) writeEntry(header *tar.Header, content []byte) error {
 	return err
 }
 
-func newHeader(group Group, name, source string) (*tar.Header, error) {
-	info, err := os.Stat(source)
-	if err != nil {
-		return nil, err
-	}
+func newHeader(group Group, name string, info fs.FileInfo) (*tar.Header, error) {
 	header, err := tar.FileInfoHeader(info, "")
 	if err != nil {
 		return nil, err
