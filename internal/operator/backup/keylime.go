@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// VerifierDatabase is the verifier's file in [KeylimeData].
+	// VerifierDatabase is the default name of the verifier's file in [KeylimeData].
 	VerifierDatabase  = "cv_data.sqlite"
 	registrarDatabase = "reg_data.sqlite"
 
@@ -100,34 +100,51 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 		return err
 	}
 	for _, server := range servers {
-		settings, err := server.Load(c.Path("/"))
+		name, file, err := c.findDatabase(server, dir)
 		if err != nil {
 			return err
 		}
-		url := settings.Get("database_url", "sqlite")
-		file, isFile := strings.CutPrefix(url, "sqlite:///")
-		inDataDir, isInDataDir := strings.CutPrefix(file, keylimeDataDir+"/")
-		switch {
-		case url == "sqlite":
-			file = filepath.Join(dir, server.database)
-		case !isFile:
+		if file == "" {
 			c.manifest.LeftOut = append(c.manifest.LeftOut, "the "+server.Component+"'s database, which is on a database server")
 			continue
-		case isInDataDir:
-			server.database = inDataDir
-			file = filepath.Join(dir, inDataDir)
-		default:
-			file = c.Path(file)
 		}
 		if !exists(file) {
 			return errhint.Errorf(missingDatabaseHint, "the %s's database %s does not exist", server.Component, file)
 		}
-		if err := c.addDatabase(ctx, server.database, file); err != nil {
+		if err := c.addDatabase(ctx, name, file); err != nil {
 			return err
 		}
 	}
 	isOutsideStore := func(name string) bool { return !strings.HasPrefix(name+"/", "/"+certStore+"/") }
 	return untrustedTree{collector: c, group: KeylimeData, title: "Keylime's " + certStore, skip: isOutsideStore}.add("/", dir)
+}
+
+// findDatabase returns the name of a server's database in [KeylimeData], and its file. The file is "" for a
+// database server.
+func (m Machine) findDatabase(server keylimeServer, dataDir string) (name, file string, err error) {
+	settings, err := server.Load(m.Path("/"))
+	if err != nil {
+		return "", "", err
+	}
+	url := settings.Get("database_url", "sqlite")
+	file, isFile := strings.CutPrefix(url, "sqlite:///")
+	inDataDir, isInDataDir := strings.CutPrefix(file, keylimeDataDir+"/")
+	switch {
+	case url == "sqlite":
+		return server.database, filepath.Join(dataDir, server.database), nil
+	case !isFile:
+		return server.database, "", nil
+	case isInDataDir:
+		return inDataDir, filepath.Join(dataDir, inDataDir), nil
+	}
+	return server.database, m.Path(file), nil
+}
+
+// VerifierDatabaseName returns the name that the verifier's database has in [KeylimeData] under the machine's settings.
+func (m Machine) VerifierDatabaseName() (string, error) {
+	profile, _ := keylime.Find(keylime.Verifier) // a built-in profile
+	name, _, err := m.findDatabase(keylimeServer{profile, VerifierDatabase}, keylimeDataDir)
+	return name, err
 }
 
 // KeylimeDataDir returns the directory of the host in which Keylime's servers keep their databases.

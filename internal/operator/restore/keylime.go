@@ -59,10 +59,18 @@ func placeDatabases(ctx context.Context, m backup.Machine, dir string) error {
 			return err
 		}
 	}
+	// Keylime protects its databases only by the mode of their directory.
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
 	if err := placeGroup(m, backup.KeylimeData, dir); err != nil {
 		return err
 	}
-	verifier := filepath.Join(dir, backup.VerifierDatabase)
+	name, err := m.VerifierDatabaseName()
+	if err != nil {
+		return err
+	}
+	verifier := filepath.Join(dir, name)
 	if _, err := os.Stat(verifier); os.IsNotExist(err) {
 		return nil
 	}
