@@ -30,7 +30,7 @@ const (
 type Manifest struct {
 	Version     int       `json:"version"`
 	KeyID       string    `json:"key_id"`
-	Machine     string    `json:"machine"`        // the machine's host name
+	Machine     string    `json:"machine"`        // the machine's host name at the time of its setup
 	Host        string    `json:"host,omitempty"` // its name in the fleet; empty if it has not joined
 	Time        time.Time `json:"time"`
 	FilesSHA256 string    `json:"files_sha256"`

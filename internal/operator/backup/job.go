@@ -5,6 +5,7 @@ package backup
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,6 +59,9 @@ func (j Job) Run(ctx context.Context) (result Result, err error) {
 		if keys, err = j.readKeys(); err != nil {
 			archiveErr = errhint.Errorf(setupHint, "read the backup's keys: %w", err)
 		}
+	}
+	if keys != nil {
+		j.Name = cmp.Or(keys.Machine, j.Name) // the host name may have changed since the setup
 	}
 	manifest := &Manifest{Machine: j.Name, Time: j.Now.UTC().Truncate(time.Second)}
 	var snapshot []string

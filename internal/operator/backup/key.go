@@ -39,7 +39,8 @@ const setupHint = `with an administrator's token, run: omen backup setup`
 type settings struct {
 	Version    int    `json:"version"`
 	KeyID      string `json:"key_id"`
-	Recipient  string `json:"recipient"` // age's public key
+	Recipient  string `json:"recipient"`         // age's public key
+	Machine    string `json:"machine,omitempty"` // the only name under which the key's record accepts an archive
 	HasOpenBao bool   `json:"has_openbao"`
 }
 
@@ -131,7 +132,7 @@ func (m Machine) SetUp(bao *openbao.Client) (isNew bool, err error) {
 	if err := bao.Err(); err != nil {
 		return false, err
 	}
-	created := settings{Version: formatVersion, KeyID: id, Recipient: identity.Recipient().String(), HasOpenBao: wanted.HasOpenBao}
+	created := settings{Version: formatVersion, KeyID: id, Recipient: identity.Recipient().String(), Machine: wanted.Machine, HasOpenBao: wanted.HasOpenBao}
 	return true, m.writeKeys(created, signer)
 }
 
@@ -139,7 +140,7 @@ func (m Machine) SetUp(bao *openbao.Client) (isNew bool, err error) {
 // as missing: new keys lose nothing, because OpenBao keeps the old record.
 func (m Machine) hasKeysFor(bao *openbao.Client, wanted keyRecord) bool {
 	keys, err := m.readKeys()
-	if err != nil {
+	if err != nil || keys.Machine != wanted.Machine {
 		return false
 	}
 	stored := openbao.Get[keyRecord](bao, keyPath(keys.KeyID))

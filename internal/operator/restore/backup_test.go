@@ -156,9 +156,10 @@ func TestChangedBackupIsRefused(t *testing.T) {
 	}
 
 	decrypt := func(m *machine, name string) error {
-		job := s.job(m, t.TempDir())
-		job.Name = name
-		result, _ := job.Run(t.Context()) // the other machine lacks OpenBao's files
+		settings := m.read("/etc/omen/backup.json")
+		m.write("/etc/omen/backup.json", strings.Replace(settings, `"machine":"keylime"`, `"machine":"`+name+`"`, 1), 0o600)
+		defer m.write("/etc/omen/backup.json", settings, 0o600)
+		result, _ := s.job(m, t.TempDir()).Run(t.Context()) // the other machine lacks OpenBao's files
 		return must.Get(backup.Open(result.Files[0]))(t).Decrypt(s.bao.Child(), io.Discard)
 	}
 	must.OK(t, decrypt(other, "keylime"))
@@ -175,4 +176,30 @@ func TestJobNamesStorageWithoutSnapshots(t *testing.T) {
 	m.installServer(`storage "inmem" {}` + serverConfig[strings.Index(serverConfig, "\nlistener"):])
 	_, err := backup.Job{Machine: m.Machine, Dir: t.TempDir(), Connect: func() *openbao.Client { return m.connect("token") }}.Run(t.Context())
 	wantError(t, err, "storage type is inmem")
+}
+
+func TestBackupDecryptsAfterMachineIsRenamed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	m := newMachine(t, "keylime")
+	wantBackupOf := func(name string) {
+		t.Helper()
+		b := must.Get(backup.Open(s.save(t, m)[0]))(t)
+		must.OK(t, b.Decrypt(s.bao, io.Discard))
+		if b.Manifest.Machine != name {
+			t.Errorf("got a backup of %q, want %q", b.Manifest.Machine, name)
+		}
+	}
+	must.Get(m.SetUp(s.bao))(t)
+	m.Name = "keylime.example.test"
+	wantBackupOf("keylime")
+	must.Get(m.SetUp(s.bao))(t)
+	wantBackupOf("keylime.example.test")
+
+	// Settings without a name still work, and the next setup adds it.
+	m.write("/etc/omen/backup.json", strings.Replace(m.read("/etc/omen/backup.json"), `"machine":"keylime.example.test",`, "", 1), 0o600)
+	wantBackupOf("keylime.example.test")
+	must.Get(m.SetUp(s.bao))(t)
+	m.Name = "verifier"
+	wantBackupOf("keylime.example.test")
 }
