@@ -7,6 +7,7 @@
 # OMEN_BACKUP_COPY  a program that copies a file to another machine. It gets the file's path.
 # OMEN_ALERT        a program that reports a failure. It gets the variables of an alarm command.
 set -eu
+umask 077
 
 report_failure() {
 	if [ -n "${OMEN_ALERT-}" ]; then

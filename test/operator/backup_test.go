@@ -20,14 +20,14 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	alert := filepath.Join(t.TempDir(), "alert")
 	must.OK(t, os.WriteFile(old, nil, 0o600))
 	must.OK(t, os.Chtimes(old, time.Time{}, time.Now().AddDate(0, 0, -30)))
-	must.OK(t, os.WriteFile(alert, []byte("#!/bin/sh\necho \"alert: $OMEN_LEVEL $OMEN_KIND\"\n"), 0o700))
+	must.OK(t, os.WriteFile(alert, []byte("#!/bin/sh\necho \"alert: $OMEN_LEVEL $OMEN_KIND $(umask)\"\n"), 0o700))
 	f := server.NewFleet(t)
 	f.Write("sys/policies/acl/nothing", map[string]any{"policy": `path "nothing" { capabilities = ["read"] }`})
 	t.Setenv("BAO_TOKEN", f.CreateToken("nothing"))
 	t.Setenv("OMEN_ALERT", alert)
 
-	r := runShell(t, "cd "+dir+" && sh "+script)
-	if r.code == 0 || !strings.Contains(r.stderr, "snapshot") || r.stdout != "alert: critical backup\n" {
+	r := runShell(t, "cd "+dir+" && umask 022 && sh "+script)
+	if r.code == 0 || !strings.Contains(r.stderr, "snapshot") || r.stdout != "alert: critical backup 0077\n" {
 		t.Errorf("exit code %d:\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if files := must.Get(filepath.Glob(dir + "/*"))(t); !slices.Equal(files, []string{old}) {

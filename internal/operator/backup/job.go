@@ -186,7 +186,7 @@ func (j Job) copyFiles(ctx context.Context, paths []string) error {
 	}
 	var failures []error
 	for _, path := range paths {
-		command := exec.CommandContext(ctx, j.CopyProgram, path)
+		command := exec.CommandContext(ctx, "/bin/sh", "-c", `exec "$0" "$1"`, j.CopyProgram, path) // a script may lack "#!"
 		command.Stdout = j.Output
 		command.Stderr = j.Output
 		command.WaitDelay = time.Second

@@ -28,7 +28,8 @@ func managedDropIn() string {
 func withCopyProgram(t *testing.T, job backup.Job, failingSuffix string) (_ backup.Job, copied func() []string) {
 	log := filepath.Join(t.TempDir(), "log")
 	job.CopyProgram = filepath.Join(t.TempDir(), "copy")
-	script := "#!/bin/sh\necho \"$1\" >>" + log + "\ncase $1 in *" + failingSuffix + ") exit 1;; esac\n"
+	// The script has no line with "#!", which a shell does not need either.
+	script := "echo \"$1\" >>" + log + "\ncase $1 in *" + failingSuffix + ") exit 1;; esac\n"
 	// A parallel test's fork could hold a file that this process writes open, and then it would not run.
 	must.Get(backup.RunProgram(t.Context(), "sh", "-c", `printf %s "$1" >"$0"; chmod +x "$0"`, job.CopyProgram, script))(t)
 	return job, func() []string { return strings.Fields(string(must.Get(os.ReadFile(log))(t))) }
