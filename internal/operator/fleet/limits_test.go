@@ -53,3 +53,11 @@ func TestSharedNamesNeedNoOrder(t *testing.T) {
 		t.Errorf("got %v", f.Shared)
 	}
 }
+
+func TestTenThousandOrdinaryHostsFitTheLimits(t *testing.T) {
+	const defaults = "[defaults]\nalarm.command = ['/usr/local/bin/alert', '--channel', 'operations']\nsecrets = ['app', 'database']\n"
+	const host = "[host.h%[1]d]\nssh = 'h%[1]d.example.test'\nnginx = ['h%[1]d.example.test', 'www%[1]d.example.test']\npostfix = 'mail%[1]d.example.test'\n"
+	if f := must.Get(Parse("f", []byte(serverLine+defaults+repeated(host, 10_000))))(t); len(f.Hosts) != 10_000 {
+		t.Errorf("got %d hosts", len(f.Hosts))
+	}
+}

@@ -105,3 +105,18 @@ func TestHostWithoutLoginKeyIsHealthyOnlyForAReason(t *testing.T) {
 		}
 	}
 }
+
+func TestHostsWithOwnKeysOrWithoutKeysShareNone(t *testing.T) {
+	for _, keys := range [][2]*loginkey.Status{{{DefaultKey: "ed25519-aa"}, {DefaultKey: "ed25519-bb"}}, {{}, {}}, {nil, nil}} {
+		f := newFixture(t)
+		other := *f.web
+		other.Name = "db"
+		f.web.LoginKey, other.LoginKey = keys[0], keys[1]
+		f.Hosts = append(f.Hosts, &other)
+		for _, finding := range Assess(f.Snapshot, f.file).Findings {
+			if strings.Contains(finding.Message, "same login key") {
+				t.Errorf("with the keys %+v and %+v: %s", keys[0], keys[1], finding.Message)
+			}
+		}
+	}
+}

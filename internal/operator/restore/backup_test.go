@@ -204,3 +204,18 @@ func TestBackupDecryptsAfterMachineIsRenamed(t *testing.T) {
 	m.Name = "verifier"
 	wantBackupOf("keylime.example.test")
 }
+
+func TestJobWithoutSetupSavesAndCopiesOnlySnapshot(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.addKeylime()
+	must.OK(t, os.Remove(s.Path(verifierFile))) // which would fail an archive
+	dir := t.TempDir()
+	makeOld(t, must.Get(s.job(s.machine, dir).Run(t.Context()))(t).Files...)
+	job, copied := withCopyProgram(t, s.job(s.machine, dir), ".none")
+	must.Get(job.Run(t.Context()))(t)
+	if files := copied(); len(files) != 1 || !strings.HasSuffix(files[0], ".snap") {
+		t.Errorf("the program has copied %q", files)
+	}
+	wantFiles(t, dir, copied())
+}
