@@ -5,6 +5,7 @@ package restore
 import (
 	"archive/zip"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
 	"io"
@@ -42,8 +43,13 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 	t.Parallel()
 	s, archive, snapshot := newFullSite(t)
 	s.bao.Apply(openbao.Write("kv/app", openbao.Fields{"value": "later"}))
-	stored := string(must.Get(os.ReadFile(archive))(t)) + string(must.Get(os.ReadFile(snapshot))(t))
-	for _, secret := range []string{"PRIVATE KEY", "token-of-the-timer", "site-password", "applied-fleet", "registered-agent", "AGE-SECRET"} {
+	storage := must.Get(io.ReadAll(must.Get(gzip.NewReader(bytes.NewReader(must.Get(os.ReadFile(snapshot))(t))))(t)))(t)
+	stored := string(must.Get(os.ReadFile(archive))(t)) + string(storage)
+	wantText(t, stored, "user/ada") // the paths in OpenBao's storage are not encrypted
+	for _, secret := range []string{
+		"PRIVATE KEY", "token-of-the-timer", "site-password", "applied-fleet", "registered-agent", "AGE-SECRET",
+		"from the backup", password, s.rootToken, s.unsealKeys[0],
+	} {
 		if strings.Contains(stored, secret) {
 			t.Errorf("the backup reveals %q", secret)
 		}
