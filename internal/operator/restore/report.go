@@ -106,7 +106,7 @@ func Finish(m backup.Machine, bao *openbao.Client, operator Operator) error {
 func undone(m backup.Manifest) (sentences []string) {
 	if m.OpenBao != nil {
 		sentences = append(sentences,
-			"The restore has undone OpenBao's later changes: new hosts, secrets and logins, quarantines, removals, revocations, policies and CA rotations. "+
+			"The restore has undone OpenBao's later changes: new hosts, secrets and logins, quarantines, removals, revocations, policies, CA rotations, and the keys of other machines' backups. "+
 				`See "Repeat later changes" in /usr/share/doc/omen/docs/outages.md`,
 			`Auto-unseal is off, because it needs the old machine's TPM. To turn it on, run "omen auto-unseal".`)
 	}
