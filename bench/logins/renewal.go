@@ -12,6 +12,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 
 	"funlab.casa/omen/bench/load"
 )
@@ -101,9 +102,7 @@ func (s *server) measureRenewals(ctx context.Context, o Options, f *fleet, metri
 func (s *server) setUpPKI(ctx context.Context, f *fleet) error {
 	storedRole := map[string]any{"allow_any_name": true, "key_type": "ec", "key_bits": 256, "ttl": "24h"}
 	noStoreRole := map[string]any{"no_store": true}
-	for name, value := range storedRole {
-		noStoreRole[name] = value
-	}
+	maps.Copy(noStoreRole, storedRole)
 	type request struct {
 		path string
 		data map[string]any

@@ -83,7 +83,7 @@ func handleLogin(_ context.Context, req *logical.Request, _ *framework.FieldData
 		Alias:           &logical.Alias{Name: aliasName(req), Metadata: map[string]string{"host": "bench-0000"}},
 		TokenType:       logical.TokenTypeBatch,
 		NoDefaultPolicy: true,
-		LeaseOptions:    logical.LeaseOptions{TTL: 2 * time.Minute},
+		TTL:             2 * time.Minute,
 	}}, nil
 }
 

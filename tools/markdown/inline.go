@@ -85,7 +85,7 @@ const maxLineLength = 78
 // wrap writes s with lines wrapped at maxLineLength.
 func (w *writer) wrap(s string) {
 	line := ""
-	for _, word := range strings.Fields(s) {
+	for word := range strings.FieldsSeq(s) {
 		if line != "" && len(line)+1+len(word) > maxLineLength {
 			w.textLine(line)
 			line = ""

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/tools/output"
 	"funlab.casa/omen/tools/program"
 )
 
@@ -97,7 +96,7 @@ func (r archRoot) run(t *testing.T, args ...string) (calls []string) {
 // scripts made.
 func (r archRoot) install(t *testing.T, version string, spec packageSpec) []string {
 	t.Helper()
-	b := builder{Options: output.Options{Version: version, Date: testDate, SourceDir: repoRoot, OutDir: t.TempDir()}, workDir: t.TempDir()}
+	b := builder{Version: version, Date: testDate, SourceDir: repoRoot, OutDir: t.TempDir(), workDir: t.TempDir()}
 	check(t, os.WriteFile(b.workDir+"/program", []byte(fakeProgram), 0o600))
 	check(t, b.writeFormats(spec, "amd64", b.workDir+"/program", nil))
 	return r.run(t, "--upgrade", "-dd", filepath.Join(b.OutDir, spec.program+"-"+pacmanVersion(version)+"-1-x86_64.pkg.tar.zst"))

@@ -60,15 +60,13 @@ func (b builder) writePackage(spec packageSpec, architecture string, f format, c
 		Name: spec.program, Arch: architecture, Version: b.Version, Release: revision,
 		Section: spec.section, Priority: "optional", Maintainer: maintainer, Homepage: homepage,
 		Description: spec.summary + "\n" + spec.description, MTime: b.Date, DisableGlobbing: true,
-		Overridables: nfpm.Overridables{
-			Contents: contents, Depends: spec.depends[f.baseFormat], Recommends: spec.recommends[f.baseFormat],
-			Scripts: nfpm.Scripts{PreInstall: scripts["preinst"], PostInstall: scripts["postinst"], PreRemove: scripts["prerm"], PostRemove: scripts["postrm"]},
-			RPM: nfpm.RPM{
-				Summary: strings.ToUpper(spec.summary[:1]) + spec.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,
-				Scripts: nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
-			},
-			ArchLinux: nfpm.ArchLinux{Packager: maintainer, Scripts: nfpm.ArchLinuxScripts{PreUpgrade: scripts["preupgrade"], PostUpgrade: scripts["postupgrade"]}},
+		Contents: contents, Depends: spec.depends[f.baseFormat], Recommends: spec.recommends[f.baseFormat],
+		Scripts: nfpm.Scripts{PreInstall: scripts["preinst"], PostInstall: scripts["postinst"], PreRemove: scripts["prerm"], PostRemove: scripts["postrm"]},
+		RPM: nfpm.RPM{
+			Summary: strings.ToUpper(spec.summary[:1]) + spec.summary[1:], Group: "System Environment/Daemons", BuildHost: "omen", Packager: maintainer,
+			Scripts: nfpm.RPMScripts{PostTrans: scripts["posttrans"]},
 		},
+		ArchLinux: nfpm.ArchLinux{Packager: maintainer, Scripts: nfpm.ArchLinuxScripts{PreUpgrade: scripts["preupgrade"], PostUpgrade: scripts["postupgrade"]}},
 	})
 	if b.Key != nil {
 		info.RPM.Signature.SignFn = b.Key.Sign

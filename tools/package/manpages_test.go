@@ -6,13 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"funlab.casa/omen/tools/output"
 )
 
 // TestDocsConvertToManPages finds Markdown that cannot be converted without building any package.
 func TestDocsConvertToManPages(t *testing.T) {
-	b := builder{Options: output.Options{Version: testVersion, Date: testDate, SourceDir: repoRoot}}
+	b := builder{Version: testVersion, Date: testDate, SourceDir: repoRoot}
 	for name, render := range map[string]func() ([]byte, error){
 		"agent.toml.5": b.agentConfigManPage, "fleet.toml.5": b.fleetConfigManPage, "omen-agent.7": b.troubleshootingManPage,
 		"omen-setup.1": b.setupManPage,

@@ -78,7 +78,7 @@ func TestPackageSignaturesVerify(t *testing.T) {
 // the output directory.
 func buildMinimalPackages(t *testing.T, key *signing.Key) string {
 	t.Helper()
-	b := builder{Options: output.Options{Version: "v1.2.3", Date: testDate, SourceDir: repoRoot, OutDir: t.TempDir(), Key: key}, workDir: t.TempDir()}
+	b := builder{Version: "v1.2.3", Date: testDate, SourceDir: repoRoot, OutDir: t.TempDir(), Key: key, workDir: t.TempDir()}
 	spec := packageSpec{program: "omen", summary: "a test", binaryPath: "/usr/bin/omen"}
 	check(t, b.writeFormats(spec, "amd64", filepath.Join(repoRoot, "LICENSE"), []byte("none")))
 	check(t, b.writeIndexes())

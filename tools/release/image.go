@@ -34,7 +34,7 @@ func (r release) writeImage(binaries []binary) error {
 			return err
 		}
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add: image, Descriptor: v1.Descriptor{Platform: &b.platform},
+			Add: image, Platform: &b.platform,
 		})
 	}
 	annotated, ok := mutate.Annotations(index, r.annotations()).(v1.ImageIndex)
