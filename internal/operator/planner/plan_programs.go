@@ -41,34 +41,39 @@ func (p *hostPlanner) checkPrograms(v visit, stored keylimestate.Record) {
 	}
 }
 
-// checkEndOfPrograms protects a host until the controller has replaced its own policy, which no longer changes.
+// checkEndOfPrograms rejects an end of attest_programs that would fail the host. Its own policy no longer changes,
+// so the host also needs protection until the controller has replaced that policy.
 func (p *hostPlanner) checkEndOfPrograms(v visit, stored keylimestate.Record) {
 	h := p.host
 	isEnforced := stored.Status.State == keylimestate.Attested && keylimestate.IsHostPolicy(stored.Status.Policy)
 	hasOwnPolicy := isEnforced || stored.Programs.IsAssigned()
-	if stored.Settings == nil || !hasOwnPolicy {
-		return
-	}
 	switch {
-	case p.stopsManagingAgent():
+	case stored.Settings == nil:
+		return
+	case hasOwnPolicy && p.stopsManagingAgent():
 		p.Add(h.LineOf("attest"), `keep attest without attest_programs until "omen apply --wait 5m" has succeeded. Then you can turn attest off`,
 			"%s would stay in the verifier with a runtime policy that no longer follows its packages, so its next update would be a violation", h.Name)
 	case p.keepsAdditionsAsPolicy(stored):
 		p.Add(h.LineOf("attest"), `set attest = true, or name a policy that also lists the programs of the host's packages`,
 			"%s would be checked against only its additions, the policy %q, so the programs of its packages would be violations", h.Name, stored.Settings.Additions())
-	case v.upgrade != nil:
+	case hasOwnPolicy && v.upgrade != nil:
 		p.Add(h.LineOf(""), `apply the file without --package first, and wait until "omen host" shows the new policy`,
 			"%s cannot get a package while its attest_programs ends, because the verifier may still apply the policy that lacks the package", h.Name)
 	}
 }
 
 // keepsAdditionsAsPolicy reports whether the host's additions would become its whole policy when attest_programs ends.
+// A host whose own policy was never assigned may still have them as that.
 func (p *hostPlanner) keepsAdditionsAsPolicy(stored keylimestate.Record) bool {
+	if !stored.WantsPrograms() || p.stopsManagingAgent() {
+		return false
+	}
 	policy := p.host.Policy
 	if p.host.Attest == fleet.Unset {
 		policy = stored.Settings.Policy
 	}
-	return stored.WantsPrograms() && policy == stored.Settings.Additions()
+	isAlreadyEnforced := policy == stored.Status.Policy && !stored.Programs.IsAssigned()
+	return policy == stored.Settings.Additions() && !isAlreadyEnforced
 }
 
 // stopsManagingAgent reports whether the plan deletes the host's Keylime settings, if it has any.

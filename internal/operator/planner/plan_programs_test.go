@@ -102,7 +102,17 @@ func TestPlanEndsProgramsWithoutLeavingFrozenPolicy(t *testing.T) {
 		return strings.Replace(identity, "attest = true", `attest = "`+policy+`"`, 1)
 	}
 	hasAdditions := withAll(checked, withKeylimeRecord(func(r *keylimestate.Record) { r.Settings.Policy = "web" }))
+	awaitsRebootUnder := func(enforced string) func(*planInput) {
+		return withAll(withStage(keylimestate.StageReboot), withKeylimeRecord(func(r *keylimestate.Record) {
+			r.Settings.Policy = "web"
+			r.Status.Policy = enforced
+		}))
+	}
 	planCases{
+		"never assigned":              {lines: named("web"), change: awaitsRebootUnder(""), want: onlyAdditions},
+		"earlier policy differs":      {lines: named("web"), change: awaitsRebootUnder("full"), want: onlyAdditions},
+		"earlier policy stays":        {lines: named("web"), change: awaitsRebootUnder("web"), want: "policy=web", unwanted: onlyAdditions},
+		"never assigned, pruned":      {lines: pullAgentLine + serverHostLines, change: withAll(awaitsRebootUnder(""), withPrune), want: deletes},
 		"additions stay named":        {lines: named("web"), change: hasAdditions, want: onlyAdditions},
 		"additions stay stored":       {lines: pullAgentLine + serverHostLines, change: hasAdditions, want: onlyAdditions},
 		"default additions named":     {lines: named("omen-local"), change: checked, want: onlyAdditions},
