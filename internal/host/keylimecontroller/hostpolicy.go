@@ -3,6 +3,7 @@
 package keylimecontroller
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -207,12 +208,16 @@ func (b *policyBuilder) refusals() (incoming, onHost []keylimestate.Refusal) {
 
 // check returns [keylimestate.StageAssigning] if the host would pass the policy with its log and its stray
 // programs. Otherwise it returns the obstacle, and the paths that the policy lacks.
-func (b *policyBuilder) check(policy allowlist.Policy, log string) (keylimestate.Stage, []string) {
+func (b *policyBuilder) check(ctx context.Context, policy allowlist.Policy, log string) (keylimestate.Stage, []string, error) {
 	if stage := obstacleInLog(log); stage != "" {
-		return stage, nil
+		return stage, nil, nil
+	}
+	comparison, err := allowlist.Compare(ctx, policy, log)
+	if err != nil {
+		return keylimestate.StageResolving, nil, err
 	}
 	var paths []string
-	for _, missing := range allowlist.Compare(policy, log).Missing {
+	for _, missing := range comparison.Missing {
 		paths = append(paths, missing.Name)
 	}
 	// A package's entry does not cover a stray path, because that file differs from the package.
@@ -223,10 +228,10 @@ func (b *policyBuilder) check(policy allowlist.Policy, log string) (keylimestate
 		}
 	}
 	if len(paths) == 0 {
-		return keylimestate.StageAssigning, nil
+		return keylimestate.StageAssigning, nil, nil
 	}
 	slices.Sort(paths)
-	return keylimestate.StageUnlisted, slices.Compact(paths)
+	return keylimestate.StageUnlisted, slices.Compact(paths), nil
 }
 
 // obstacleInLog returns "" if an IMA log lists programs, with SHA-256.

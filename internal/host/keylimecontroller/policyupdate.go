@@ -134,7 +134,7 @@ func (r *jobRun) update(ctx context.Context) error {
 	// A policy that is lost or from a backup needs the check too. It lacks the packages that the host has upgraded
 	// since it booted. The additions and the host's list may be as old as the backup.
 	if !answer.Assigned || !r.stored.exists || r.job.isRestored {
-		if err := r.check(policy, len(onHost), &answer); err != nil {
+		if err := r.check(ctx, policy, len(onHost), &answer); err != nil {
 			return err
 		}
 	}
@@ -211,7 +211,7 @@ func (r *jobRun) buildPolicy() allowlist.Policy {
 }
 
 // check sets the stage of a host that the verifier has yet to check against policy.
-func (r *jobRun) check(policy allowlist.Policy, unresolved int, answer *keylimestate.Programs) error {
+func (r *jobRun) check(ctx context.Context, policy allowlist.Policy, unresolved int, answer *keylimestate.Programs) error {
 	switch {
 	case unresolved > 0:
 		answer.Stage = keylimestate.StageUnresolved
@@ -225,7 +225,14 @@ func (r *jobRun) check(policy allowlist.Policy, unresolved int, answer *keylimes
 		}
 		answer.Detail = "cannot read the IMA log: " + normalizeErrorText(withoutQuery(r.hostLog.err))
 	default:
-		answer.Stage, answer.Paths = r.builder.check(policy, r.hostLog.text)
+		// The host must not use up the job's time, in which the policy still has to get the current additions.
+		ctx, cancel := context.WithTimeout(ctx, logTimeout)
+		defer cancel()
+		var err error
+		answer.Stage, answer.Paths, err = r.builder.check(ctx, policy, r.hostLog.text)
+		if err != nil {
+			answer.Detail = "cannot check the IMA log: " + err.Error()
+		}
 	}
 	return nil
 }

@@ -112,7 +112,7 @@ func TestKeylimeAppliesHostPolicyAsMatcherDoes(t *testing.T) {
 		{"/usr/bin/ls", other}: false, {"/tmp/ls", testDigest}: false, {"/tmp/var/lib/dkms/x", other}: false,
 	} {
 		line := logLineOf(t, e)
-		if missing := Compare(policy, line).Missing; (len(missing) == 0) != isAllowed {
+		if missing := must.Get(Compare(t.Context(), policy, line))(t).Missing; (len(missing) == 0) != isAllowed {
 			t.Errorf("%v: the matcher finds %v", e, missing)
 		}
 		input = append(input, line)

@@ -3,6 +3,7 @@
 package allowlist
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"slices"
@@ -64,12 +65,16 @@ type Comparison struct {
 	Warnings  []string  // from [NewMatcher]
 }
 
-// Compare lists the entries of an IMA log that a policy does not allow.
-func Compare(p Policy, log string) Comparison {
+// Compare lists the entries of an IMA log that a policy does not allow. It fails only if ctx ends, which
+// matters because a host can fill its log with signatures that take minutes to verify.
+func Compare(ctx context.Context, p Policy, log string) (Comparison, error) {
 	m, warnings := NewMatcher(p)
 	result := Comparison{Warnings: warnings}
 	seen := map[Missing]bool{}
 	for line := range strings.SplitSeq(log, "\n") {
+		if err := ctx.Err(); err != nil {
+			return Comparison{}, err
+		}
 		if line == "" {
 			continue
 		}
@@ -89,7 +94,7 @@ func Compare(p Policy, log string) Comparison {
 			result.Missing = append(result.Missing, missing)
 		}
 	}
-	return result
+	return result, nil
 }
 
 // A Matcher applies a policy to the entries of a log, as Keylime's module ima.py does.

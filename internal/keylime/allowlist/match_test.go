@@ -37,7 +37,7 @@ func TestCompareListsWhatPolicyLacks(t *testing.T) {
 		"ima-sig sha256:" + strings.Repeat("b", 64) + " /b " + signature: "unlisted",
 	} {
 		var got string
-		for _, missing := range Compare(policy, "10 ff "+line).Missing {
+		for _, missing := range must.Get(Compare(t.Context(), policy, "10 ff "+line))(t).Missing {
 			got += string(missing.Reason)
 		}
 		if got != want {
@@ -51,7 +51,7 @@ func FuzzCompare(f *testing.F) {
 	f.Add(`{"digests": {"/a": ["00"]}}`, "10 ff ima-sig sha256:aa /a 03\n"+strings.Repeat("a", 64)+"  /b")
 	f.Fuzz(func(t *testing.T, text, log string) {
 		policy, _ := ParsePolicy([]byte(text))
-		for _, missing := range Compare(policy, log).Missing {
+		for _, missing := range must.Get(Compare(t.Context(), policy, log))(t).Missing {
 			if strings.Contains(missing.Name, "  ") || strings.Contains(missing.Name, "\n") {
 				t.Errorf("the report contains %q", missing.Name)
 			}

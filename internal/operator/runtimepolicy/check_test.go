@@ -13,10 +13,10 @@ import (
 
 func TestCompareReportsWhatItCannotSee(t *testing.T) {
 	policy := allowlist.Policy{Excludes: []string{"(?!/usr)"}}
-	if _, err := compare("base", policy, keylimeapi.Log{}); err == nil {
+	if _, err := compare(t.Context(), "base", policy, keylimeapi.Log{}); err == nil {
 		t.Error("an empty log passes")
 	}
-	got := must.Get(compare("base", policy, keylimeapi.Log{Text: "x", Gap: "gap"}))(t)
+	got := must.Get(compare(t.Context(), "base", policy, keylimeapi.Log{Text: "x", Gap: "gap"}))(t)
 	if !got.Partial || len(got.Warnings) != 2 {
 		t.Errorf("got %+v", got)
 	}
@@ -24,7 +24,7 @@ func TestCompareReportsWhatItCannotSee(t *testing.T) {
 
 func TestCompareLimitsMissingEntries(t *testing.T) {
 	for lines, wantPartial := range map[int]bool{allowlist.MaxMissing: false, allowlist.MaxMissing + 1: true} {
-		report, err := compare("base", allowlist.Policy{}, keylimeapi.Log{Text: strings.Repeat("x\n", lines)})
+		report, err := compare(t.Context(), "base", allowlist.Policy{}, keylimeapi.Log{Text: strings.Repeat("x\n", lines)})
 		if err != nil || len(report.Missing) != allowlist.MaxMissing || report.Partial != wantPartial {
 			t.Errorf("%d lines: %d rows, partial: %t, error: %v", lines, len(report.Missing), report.Partial, err)
 		}
