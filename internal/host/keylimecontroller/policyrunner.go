@@ -119,6 +119,9 @@ func (r *jobRunner) readLog(ctx context.Context, job *policyJob) hostLog {
 	if err != nil {
 		return hostLog{err: err}
 	}
+	if !registration.HasCertificate() { // any client can register, and a forged log could cause a wrong prune
+		return hostLog{err: errors.New("the Keylime agent has registered without mTLS")}
+	}
 	registration.IP = job.address // the host chooses the registered address
 	log, err := registration.IMALog(ctx, r.keylime.Bundle, r.keylime.Certificate, maxLogSize)
 	if err == nil && log.Gap != "" {

@@ -35,7 +35,7 @@ func (r Registration) IMALog(ctx context.Context, bundle []byte, clientCert *tls
 
 // query sends a GET request to a pull agent.
 func (r Registration) query(ctx context.Context, bundle []byte, clientCert *tls.Certificate, request Request, results any) error {
-	if r.Certificate == "" || r.Certificate == "disabled" {
+	if !r.HasCertificate() {
 		address := probe.Address(r.IP, r.Port)
 		versions, err := PlainVersion(ctx, address)
 		if err != nil {
