@@ -113,8 +113,24 @@ func (r *jobRun) read(ctx context.Context) error {
 		return fmt.Errorf("read the package cache: %w", err)
 	}
 	r.downloadErr = err
+	if err != nil && r.job.previous.Assigned {
+		keepRefusals(wants, results, r.job.previous.Refused)
+	}
 	r.builder.setResults(wants, results)
 	return nil
+}
+
+// keepRefusals repeats the earlier refusals of the host's present packages that a failing source leaves pending.
+// Otherwise one such package would hold back the answer, and with it apt and the addition of the Keylime agent.
+func keepRefusals(wants []packagecache.Want, results []packagecache.Result, earlier []keylimestate.Refusal) {
+	for _, refusal := range earlier {
+		for i, want := range wants {
+			isOnHost := want.SHA256 == ""
+			if isOnHost && want.Package == refusal.Package && results[i].State == packagecache.Pending {
+				results[i] = packagecache.Result{State: packagecache.Refused, Reason: refusal.Reason}
+			}
+		}
+	}
 }
 
 // update stores the policy, and sets the result.
@@ -155,7 +171,7 @@ func (r *jobRun) update(ctx context.Context) error {
 	r.result.answer = answer
 	r.result.isComplete = mayStore
 	r.result.mayAssign = isClean && r.builder.list.Ready && len(incoming) == 0
-	return nil
+	return r.downloadErr
 }
 
 // pruneIfDue prunes only with a log that lists programs.

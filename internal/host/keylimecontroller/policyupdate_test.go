@@ -5,8 +5,10 @@ package keylimecontroller
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -43,4 +45,41 @@ func TestLogWithoutMTLSCausesNoPrune(t *testing.T) {
 	f.Registrations["web"].Port = probe.Port(impostor.Listener.Addr().String())
 	f.prune()
 	f.checkAllows("ls=1", "ls=2", "sh=1")
+}
+
+func TestFailingSourceLeavesEarlierRefusalInPlace(t *testing.T) {
+	errSource := errors.New("a source is down")
+	installed := packages("ls=1", "zip=1")
+	for name, tc := range map[string]struct {
+		list packagelist.List
+		err  error
+		want string
+	}{
+		"upgrade":           {packagelist.List{Installed: installed, Incoming: incoming("ls=2")}, errSource, "checked zip:unknown assigned"},
+		"download":          {packagelist.List{Installed: installed, Incoming: incoming("ls=2")}, nil, "checked zip:unknown assigned unanswered"},
+		"incoming package":  {packagelist.List{Installed: installed, Incoming: incoming("zip=1")}, errSource, "checked zip:unknown assigned unanswered"},
+		"undecided package": {packagelist.List{Installed: packages("zip=1", "cat=1")}, errSource, "checked zip:unknown assigned unanswered"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newCheckedFleet(t)
+			f.results["zip=1"] = unknown
+			f.send(packagelist.List{Installed: installed})
+			f.settle()
+
+			f.results["zip=1"] = pending
+			f.results["cat=1"] = pending
+			f.resolveErr = tc.err
+			f.send(tc.list)
+			f.apply("new-settings")
+			f.settle()
+			f.checkAnswer(tc.want)
+			isAnswered := !strings.HasSuffix(tc.want, "unanswered")
+			if slices.Contains(f.Changes, addAgent) != isAnswered {
+				t.Errorf("changes %q", f.Changes)
+			}
+			if detail := f.web().Programs.Detail; tc.err != nil && detail != tc.err.Error() {
+				t.Errorf("detail %q", detail)
+			}
+		})
+	}
 }

@@ -27,6 +27,7 @@ type memoryPackages struct {
 	packagesMu sync.Mutex
 	lists      map[string]string              // keyed by host name
 	results    map[string]packagecache.Result // keyed as in "ls=1"
+	resolveErr error                          // returned with a pending result
 	listReads  int
 	onResolve  func(host string)
 }
@@ -48,9 +49,12 @@ func (m *memoryPackages) Resolve(_ context.Context, r packagecache.Request) (res
 		if !ok {
 			result = packagecache.Result{State: packagecache.Resolved, Programs: allowlist.List{program(id): true}}
 		}
+		if result.State == packagecache.Pending {
+			err = m.resolveErr
+		}
 		results = append(results, result)
 	}
-	return results, nil
+	return results, err
 }
 
 var (
