@@ -226,7 +226,8 @@ func (c *Client) ClockOffset() (offset time.Duration, known bool) {
 }
 
 const (
-	maxResponseSize = 1 << 20 // a typical response, with a certificate chain, is about 5 KiB
+	// A typical response, with a certificate chain, is about 5 KiB. A host's package list can take 1.5 MiB as JSON.
+	maxResponseSize = 2 << 20
 	maxHeaderSize   = 64 << 10
 	maxCAFileSize   = 1 << 20
 )

@@ -44,7 +44,7 @@ func TestErrorClassification(t *testing.T) {
 	refusalHandler := func(code int, wantRule string) http.HandlerFunc {
 		return errorHandler(code, attest.RefusalPrefix+wantRule)
 	}
-	hugeBody := strings.Repeat("x", 2<<20)
+	hugeBody := strings.Repeat("x", 2*maxResponseSize)
 	tests := []struct {
 		name             string
 		handler          http.HandlerFunc
