@@ -30,6 +30,11 @@ const (
 	errorRetryDelay   = 30 * time.Second
 	refusalRetryDelay = 15 * time.Minute
 
+	// Once a host's failed downloads exceed maxDailyWaste bytes, they are retried only after wasteRetryDelay.
+	// One broken file on a mirror would otherwise use up the host's daily limit within minutes.
+	maxDailyWaste   = maxDailyDownload / 4
+	wasteRetryDelay = 2 * time.Hour
+
 	maxErrorLength = 400
 )
 
@@ -130,6 +135,8 @@ func needsUnit(last answer, results []Result) bool {
 	isPending := slices.ContainsFunc(results, Result.isPending)
 	hasError := last.Error != ""
 	switch {
+	case isPending && len(last.Failed) > 0 && last.Wasted > maxDailyWaste:
+		return !isRecent(last.Time, wasteRetryDelay)
 	case isPending && hasError:
 		return !isRecent(last.Time, errorRetryDelay)
 	case isPending:

@@ -95,16 +95,13 @@ func (j *job) addBuild(ctx context.Context, to *record, p packagelist.Package, b
 		return err
 	}
 	file := j.statePath(tempDir, rand.Text()+".deb")
-	defer func() {
-		_ = os.Remove(file)
-		_ = os.Remove(file + ".FAILED") // apt's name for a file of the wrong size
-	}()
-	if err := b.apt.download(ctx, b, file); err != nil {
+	if err := b.downloadVerified(ctx, file); err != nil {
+		wasted := discard(file) + discard(file+".FAILED") // apt's name for a file of the wrong size
+		j.result.Downloaded += wasted
+		j.result.Wasted += wasted
 		return err
 	}
-	if err := verify(file, b.sha256); err != nil {
-		return fmt.Errorf("%s: %w", b.apt.source.path, err)
-	}
+	defer discard(file)
 	j.result.Downloaded += b.size
 	deb, err := allowlist.ReadDeb(ctx, file, allowlist.MergedUsr)
 	if err != nil {
@@ -133,6 +130,17 @@ func checkFreeSpace(dir string, size int64) error {
 	return nil
 }
 
+// downloadVerified fetches the build to the new file target, and checks it against the signed index.
+func (b build) downloadVerified(ctx context.Context, target string) error {
+	if err := b.apt.download(ctx, b, target); err != nil {
+		return err
+	}
+	if err := verify(target, b.sha256); err != nil {
+		return fmt.Errorf("%s: %w", b.apt.source.path, err)
+	}
+	return nil
+}
+
 // verify checks a file against the SHA-256 from the signed index.
 func verify(path, want string) error {
 	got, err := allowlist.HashFile(path)
@@ -143,4 +151,14 @@ func verify(path, want string) error {
 		return errors.New("the file's SHA-256 differs from the signed index")
 	}
 	return nil
+}
+
+// discard removes a temporary file if it exists, and returns its size.
+func discard(path string) int64 {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0
+	}
+	_ = os.Remove(path) // the end of the run removes the whole directory
+	return info.Size()
 }

@@ -421,6 +421,43 @@ func TestDownloadsAreLimitedForEachHostAndDay(t *testing.T) {
 	})
 }
 
+func TestBrokenDownloadsCountAndAreRepeatedLessOften(t *testing.T) {
+	for name, damage := range map[string]func([]byte) []byte{
+		"changed": func(content []byte) []byte { return make([]byte, len(content)) },
+		"cut off": func(content []byte) []byte { return content[:len(content)-1] },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			tool := f.publish("tool")
+			path := f.repo.Dir + "/tool_all_1.deb"
+			content := must.Get(os.ReadFile(path))(t)
+			f.repo.Intercept(func(w http.ResponseWriter, r *http.Request) bool {
+				if !strings.HasSuffix(r.URL.Path, ".deb") {
+					return false
+				}
+				w.Header().Set("Content-Length", fmt.Sprint(len(content)))
+				w.Write(damage(content))
+				return true
+			})
+			f.expectError("pending", "download tool")(f.resolve("web", tool))
+			f.editAnswer("web", func(a *answer) {
+				if want := int64(len(damage(content))); a.Downloaded != want || a.Wasted != want {
+					t.Errorf("%d bytes are downloaded and %d wasted, want %d", a.Downloaded, a.Wasted, want)
+				}
+				a.Wasted = maxDailyWaste
+			})
+			f.ageAnswer("web", errorRetryDelay)
+			f.expectError("pending", "download tool")(f.resolve("web", tool)) // exceeds maxDailyWaste
+
+			f.repo.Intercept(nil)
+			f.ageAnswer("web", errorRetryDelay)
+			f.expectError("pending", "download tool")(f.resolve("web", tool))
+			f.ageAnswer("web", wasteRetryDelay)
+			f.expect("resolved")(f.resolve("web", tool))
+		})
+	}
+}
+
 func TestArchitecturesAreLimited(t *testing.T) {
 	f := newFixture(t)
 	var wants []Want

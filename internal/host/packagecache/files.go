@@ -54,13 +54,15 @@ type answer struct {
 	Failed  map[int]bool                       `json:"failed,omitempty"` // a build could not be downloaded
 	Error   string                             `json:"error,omitempty"`
 
-	Downloaded      int64     `json:"downloaded"` // bytes
+	Downloaded      int64     `json:"downloaded"`       // bytes
+	Wasted          int64     `json:"wasted,omitempty"` // the part of Downloaded whose download or verification has failed
 	DownloadedSince time.Time `json:"downloaded_since"`
 }
 
 // copyUsage carries the count of a host's downloads over from another answer.
 func (a *answer) copyUsage(from answer) {
 	a.Downloaded = from.Downloaded
+	a.Wasted = from.Wasted
 	a.DownloadedSince = from.DownloadedSince
 }
 
