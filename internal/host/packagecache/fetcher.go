@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,27 +54,32 @@ type run struct {
 
 // Run answers requests until none is left, and then deletes the files that have expired. Each host's request
 // has its own goroutine, so that a long list delays only its own host.
-func (f Fetcher) Run(ctx context.Context) error {
+func (f Fetcher) Run(ctx context.Context) error { return f.newRun().work(ctx) }
+
+func (f Fetcher) newRun() *run {
 	f.UpdateInterval = cmp.Or(f.UpdateInterval, defaultUpdateInterval)
 	f.IdleTimeout = cmp.Or(f.IdleTimeout, defaultIdleTimeout)
-	r := &run{
+	return &run{
 		Fetcher: f, downloadSlots: make(chan struct{}, maxDownloads),
 		indexes: map[string]*index{}, downloads: map[packagelist.Package]*download{},
 	}
+}
+
+func (r *run) work(ctx context.Context) error {
 	if err := r.createDirs(); err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(r.statePath(tempDir)) }()
 	var err error
-	if r.requests, err = safefs.Open(f.Root, requestsDir); err != nil {
+	if r.requests, err = safefs.Open(r.Root, requestsDir); err != nil {
 		return err
 	}
 	defer r.requests.Close()
-	if r.answers, err = safefs.Open(f.Root, stateDir+"/"+answersDir); err != nil {
+	if r.answers, err = safefs.Open(r.Root, stateDir+"/"+answersDir); err != nil {
 		return err
 	}
 	defer r.answers.Close()
-	if r.packages, err = safefs.Open(f.Root, stateDir+"/"+packagesDir); err != nil {
+	if r.packages, err = safefs.Open(r.Root, stateDir+"/"+packagesDir); err != nil {
 		return err
 	}
 	defer r.packages.Close()
@@ -184,8 +190,8 @@ func (r *run) answer(ctx context.Context, host, file string) error {
 	return writeJSON(r.answers, host, result)
 }
 
-// index returns the shared index of a file of sources.
-func (r *run) index(source sourceFile, architecture string) *index {
+// acquireIndex returns the shared index of a file of sources. The caller must pass it to releaseIndexes.
+func (r *run) acquireIndex(source sourceFile, architecture string) *index {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	name := digest([]string{source.path, source.text, source.auth, architecture})
@@ -195,7 +201,24 @@ func (r *run) index(source sourceFile, architecture string) *index {
 			source: source, architecture: architecture,
 		}}
 	}
+	r.indexes[name].users++
 	return r.indexes[name]
+}
+
+func (r *run) releaseIndexes(indexes []*index) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, x := range indexes {
+		x.users--
+	}
+}
+
+// forgetIdleIndexes frees the memory of the indexes that no job uses. Otherwise a host could make the unit
+// hold those of all architectures, by naming others in each list.
+func (r *run) forgetIdleIndexes() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.indexes, func(_ string, x *index) bool { return x.users == 0 })
 }
 
 // removeOlder removes the entries of dir that have not been modified for the given time.

@@ -458,6 +458,21 @@ func TestBrokenDownloadsCountAndAreRepeatedLessOften(t *testing.T) {
 	}
 }
 
+func TestHostCannotKeepAllArchitecturesInMemory(t *testing.T) {
+	f := newFixture(t)
+	r := f.fetcher.newRun()
+	for architecture := range strings.FieldsSeq("amd64 arm64 i386 s390x") {
+		want := named("tool")
+		want.Architecture = architecture
+		must.Get(f.ask("web", want))(t)
+		must.OK(t, r.work(t.Context()))
+		f.expect("unknown")(f.ask("web", want))
+	}
+	if len(r.indexes) != 1 {
+		t.Errorf("the unit holds %d indexes", len(r.indexes))
+	}
+}
+
 func TestArchitecturesAreLimited(t *testing.T) {
 	f := newFixture(t)
 	var wants []Want

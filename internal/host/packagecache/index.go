@@ -44,7 +44,8 @@ type snapshot struct {
 
 // An index lists the packages that one file of sources has for one architecture.
 type index struct {
-	apt apt
+	apt   apt
+	users int // number of jobs; guarded by run.mu
 
 	mu      sync.Mutex
 	current snapshot

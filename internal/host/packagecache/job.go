@@ -65,7 +65,9 @@ func (j *job) isAbandoned(ctx context.Context) bool {
 }
 
 func (j *job) resolve(ctx context.Context) {
-	indexes := j.selectIndexes()
+	indexes := j.acquireIndexes()
+	defer j.releaseIndexes(indexes)
+	j.forgetIdleIndexes()
 	if len(indexes) == 0 {
 		j.result.Error = `the tenant's host has no signed apt source. See "Add package sources" in the manual (keylime.md)`
 		return
@@ -119,8 +121,8 @@ func forEach(indexes []*index, fn func(int, *index)) {
 	group.Wait()
 }
 
-// selectIndexes returns an index for each file of sources and each of the host's architectures.
-func (j *job) selectIndexes() (indexes []*index) {
+// acquireIndexes returns an index for each file of sources and each of the host's architectures.
+func (j *job) acquireIndexes() (indexes []*index) {
 	var selected []string
 	for _, want := range j.request.Packages {
 		isNew := !slices.Contains(selected, want.Architecture)
@@ -141,7 +143,7 @@ func (j *job) selectIndexes() (indexes []*index) {
 			continue
 		}
 		for _, architecture := range selected {
-			indexes = append(indexes, j.index(source, architecture))
+			indexes = append(indexes, j.acquireIndex(source, architecture))
 		}
 	}
 	return indexes
