@@ -185,7 +185,7 @@ func (c *Client) readResults(wants []Want, last answer, results []Result) error 
 		if err != nil {
 			return fmt.Errorf("read the programs of %s: %w", want.Package, err)
 		}
-		quota.read += skipped / skipsPerRead
+		quota.read += len(cached.programs) + skipped/skipsPerRead
 		mayLackBuild := last.Failed[i] && want.SHA256 == ""
 		switch {
 		case cached.covers(want) && !mayLackBuild:
@@ -219,7 +219,6 @@ func (q *digestQuota) isExceeded() bool {
 
 // admit returns the result for a package that is in the cache.
 func (q *digestQuota) admit(programs allowlist.List) Result {
-	q.read += len(programs)
 	if q.distinct == nil {
 		q.distinct = allowlist.List{}
 	}

@@ -112,6 +112,9 @@ func TestDigestsAreLimited(t *testing.T) {
 	if stateAfter(tooMany, large) != Refused || stateAfter(tooMany*skipsPerRead, removed) != Refused {
 		t.Error("the client reads any number of digests")
 	}
+	if rebuilt := (Want{Package: large.Package, SHA256: "1"}); stateAfter(tooMany+1, rebuilt) != Refused {
+		t.Error("the client reads any number of digests for builds that it lacks")
+	}
 	if stateAfter(tooMany, removed) != Resolved { // as large as a hundred kernels
 		t.Error("removed kernels block every installation")
 	}

@@ -20,6 +20,8 @@ const (
 	MaxPathLength = 1024      // bytes of a path
 
 	maxWordLength = 128
+	// maxBuilds limits the incoming files of one version. The tenant's host reads that version's digests for each.
+	maxBuilds = 4
 )
 
 // List is a host's own account of its packages. The order of each field's elements has no meaning.

@@ -105,10 +105,24 @@ func Parse(text string) (*List, error) {
 	if len(list.Strays) > MaxStrays {
 		return nil, fmt.Errorf("the package list has more than %d stray paths", MaxStrays)
 	}
+	if hasTooManyBuilds(list.Incoming) {
+		return nil, fmt.Errorf("the package list has more than %d files of one version", maxBuilds)
+	}
 	if list.String() != text {
 		return nil, errors.New("the package list is not in its canonical form")
 	}
 	return list, nil
+}
+
+func hasTooManyBuilds(files []File) bool {
+	builds := map[Package]int{}
+	for _, file := range files {
+		builds[file.Package]++
+		if builds[file.Package] > maxBuilds {
+			return true
+		}
+	}
+	return false
 }
 
 // add appends a line's entry to the field that heading names, and reports whether the entry is valid.

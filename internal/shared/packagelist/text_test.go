@@ -106,10 +106,18 @@ func TestParseEnforcesLimits(t *testing.T) {
 		}
 		return list
 	}
+	withBuilds := func(count int) (list List) {
+		for i := range count {
+			list.Incoming = append(list.Incoming, File{Package{"linux", "all", "1"}, fmt.Sprintf("%064x", i)})
+		}
+		return list
+	}
 	for name, c := range map[string]struct {
 		list List
 		want string
 	}{
+		"most builds":     {withBuilds(maxBuilds), "<nil>"},
+		"too many builds": {withBuilds(maxBuilds + 1), "more than 4 files of one version"},
 		"most lines":      {withPackages(MaxLines-2, "1"), "<nil>"},
 		"too many lines":  {withPackages(MaxLines-1, "1"), "more than 5000 lines"},
 		"too many bytes":  {withPackages(MaxLines/2, strings.Repeat("1", 100)), "longer than 262144 bytes"},
