@@ -96,6 +96,15 @@ func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, b
 	return h
 }
 
+// replaceTPM gives a host another TPM for its next boot.
+func (h *debianHost) replaceTPM(state *tpmsim.State) {
+	h.t.Helper()
+	tpm := must.Get(state.Start(tpmsim.Options{}))(h.t)
+	h.t.Cleanup(func() { must.OK(h.t, tpm.Stop()) })
+	h.tpm = tpm
+	h.WritableBinds = []string{nspawn.TPMBind(tpm)}
+}
+
 // writePrivateFile writes a file that only root can read.
 func (h *debianHost) writePrivateFile(path, text string) {
 	h.t.Helper()

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
@@ -92,10 +91,7 @@ func (f *operatedFleet) checkRotateCAPage(t *testing.T) {
 func (h *debianHost) rebootWithTPM(number int) {
 	h.t.Helper()
 	must.OK(h.t, h.PowerOff())
-	tpm := must.Get(tpmsim.DeviceState(h.t, number).Start(tpmsim.Options{}))(h.t)
-	h.t.Cleanup(func() { must.OK(h.t, tpm.Stop()) })
-	h.tpm = tpm
-	h.WritableBinds = []string{nspawn.TPMBind(tpm)}
+	h.replaceTPM(tpmsim.DeviceState(h.t, number))
 
 	// Services wait for omen-agent's first renewal, which can take longer than Boot allows. So
 	// configure the network while the host is still booting.

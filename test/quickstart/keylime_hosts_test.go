@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
-	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/wait"
 	"funlab.casa/omen/tpmsim"
 )
@@ -67,10 +66,7 @@ func TestKeylimeHostGuides(t *testing.T) {
 func (n keylimeNode) replaceMotherboard() {
 	n.t.Helper()
 	n.powerOff()
-	tpm := must.Get(tpmsim.DeviceState(n.t, hostNumbers["web7"]).Start(tpmsim.Options{}))(n.t)
-	n.t.Cleanup(func() { must.OK(n.t, tpm.Stop()) })
-	n.tpm = tpm
-	n.WritableBinds = []string{nspawn.TPMBind(tpm)}
+	n.replaceTPM(tpmsim.DeviceState(n.t, hostNumbers["web7"]))
 	n.resetMeasurements()
 
 	// The Keylime agent waits for a renewal that OpenBao refuses, which takes longer than Boot allows.

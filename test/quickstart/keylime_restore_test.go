@@ -188,11 +188,8 @@ func (s *lossSite) destroy(h *debianHost) {
 func (s *lossSite) newMachine(name, tpmOf string, binds ...string) *debianHost {
 	t := s.t
 	h := newHostFromImage(t, s.tools, "debian-containers.tar", name, append(binds, s.image+":/opt/image.tar")...)
-	tpm := must.Get(tpmsim.DeviceState(t, hostNumbers[tpmOf]).Start(tpmsim.Options{}))(t)
-	t.Cleanup(func() { must.OK(t, tpm.Stop()) })
-	h.tpm = tpm
-	h.WritableBinds = []string{nspawn.TPMBind(tpm)}
-	h.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \""+nspawn.TPMDevice(tpm)+"\"\n")
+	h.replaceTPM(tpmsim.DeviceState(t, hostNumbers[tpmOf]))
+	h.WriteFile("/etc/omen-agent/agent.toml", "[tpm]\ndevice = \""+nspawn.TPMDevice(h.tpm)+"\"\n")
 	nstest.Run(t, "sh", "-ec", `cp "$0"/* "$1/root/"`, s.offsite, h.RootDir())
 	return h
 }
