@@ -53,7 +53,6 @@ func TestServiceGuides(t *testing.T) {
 	t.Run("bao agent", f.followBaoAgentGuide)
 	t.Run("SPIFFE", f.followSPIFFEGuide)
 	t.Run("certificate lifetime", f.followLifetimeGuide)
-	t.Run("containers", f.followContainersGuide)
 	t.Run("deploy hook", f.followDeployHookGuide)
 	t.Run("staging", f.followStagingGuide)
 }
@@ -181,17 +180,6 @@ func (f *pageFleet) followLifetimeGuide(t *testing.T) {
 	f.bao.forTest(t).runAndMatch("0", "bao read -field=renew_after auth/tpm/role/omen", "^14400$")
 	f.web3.forTest(t).runAndMatch("0", "omen-agent status --json", `"renew_by": *"2`)
 	f.bao.forTest(t).mustRun("bao write auth/tpm/role/omen renew_after=0 && omen renew web3")
-}
-
-// followContainersGuide runs the steps that precede the start of the container. These hosts cannot
-// run containers, so docker is a script that knows none. Package test/vm runs the other steps.
-func (f *pageFleet) followContainersGuide(t *testing.T) {
-	web4 := f.web4.forTest(t)
-	web4.WriteFile("/usr/bin/docker", "#!/bin/sh\necho 'no such container' >&2\nexit 1\n")
-	web4.mustRun("chmod 0755 /usr/bin/docker")
-	f.run(t, page{path: "docs/certificates.md#get-a-certificate-for-a-docker-or-podman-container", sections: []string{"1. Write a profile for the container", "2. Get the certificate"}})
-	web4.runAndMatch("0", "cd /etc/ssl/omen/store && stat --format='%n %F' store.crt store.key ca.crt",
-		"^store.crt regular file$", "^store.key regular file$", "^ca.crt regular file$")
 }
 
 // followDeployHookGuide checks that the guide's script runs after the new certificate is installed,

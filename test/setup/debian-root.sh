@@ -12,9 +12,11 @@
 #   debian-tenant        debian-web plus the tool that signs IMA policies (300 MB)
 #   debian-automate      debian-web plus Ansible, cloud-init and dnf (400 MB)
 #   debian-containers    debian-web on Debian 13, plus Docker, Compose and Podman (700 MB)
+#   debian-libvirt       debian-web on Debian 13, plus libvirt, QEMU and swtpm (600 MB)
 #   debian-java          Java, which has its own trust store
 #   debian-vm            a system with a kernel, for a VM (300 MB)
 #   debian-podman        Debian 13 with a kernel, nginx and Podman, for a VM
+#   debian-disks         Debian 13 with a kernel, nginx, overlayroot and systemd-cryptenroll, for a VM
 #   debian-11, -13       nginx and PostgreSQL on those releases (200 MB each)
 #   debian-NN-profiles   every program of Debian 11 or 13 with a built-in profile (1.3 GB each)
 #   debian-NN-fresh      minimal Debian 12 or 13, for the README's commands
@@ -123,6 +125,7 @@ main() {
     # shellcheck disable=SC2016 # mmdebstrap sets $1. With only NoCloud, cloud-init contacts no metadata service.
     build_root debian-automate "$web,ansible-core,python3-apt,cloud-init,dnf,rpm,createrepo-c,gpg,gpg-agent" bookworm '--customize-hook=echo "datasource_list: [NoCloud]" >"$1/etc/cloud/cloud.cfg.d/99-nocloud.cfg" && touch "$1/etc/cloud/cloud-init.disabled"'
     build_root debian-containers "$web,$engines" trixie
+    build_root debian-libvirt "$web,libvirt-daemon-system,libvirt-clients,qemu-system-x86,swtpm,swtpm-tools" trixie
     build_root debian-services "$services"
     build_root debian-programs "$programs"
     # shellcheck disable=SC2016 # mmdebstrap sets $1. Java's package needs this directory for its symlinks.
@@ -138,6 +141,7 @@ main() {
     # exactly.
     [ -z "$with_vm" ] || build_root debian-vm "$vm,systemd-timesyncd"
     [ -z "$with_vm" ] || build_root debian-podman "$vm,nginx-light,podman,podman-docker" trixie
+    [ -z "$with_vm" ] || build_root debian-disks "$vm,nginx-light,initramfs-tools,zstd,busybox,e2fsprogs,overlayroot,systemd-cryptsetup,cryptsetup-bin" trixie
 }
 
 main

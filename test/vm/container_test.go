@@ -43,7 +43,7 @@ ExecReload=/usr/bin/podman kill --signal=HUP store
 
 // TestContainerReloadsRenewedCertificate checks both methods that docs/certificates.md
 // describes for reloading a program in a container: a reload command, and the container's unit.
-// Package test/quickstart runs the guide's "omen apply", because this host was set up manually.
+// It uses Podman on a host that was set up manually. Package test/quickstart runs the whole guide under Docker.
 func TestContainerReloadsRenewedCertificate(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 40*time.Minute)
 	t.Cleanup(cancel)
