@@ -77,7 +77,7 @@ func (f *fileReader) listDir(name string) []string {
 }
 
 // readLines returns the lines of a text file, without blank lines and comments. It returns nil for
-// a binary file.
+// a log or a binary file.
 func (f *fileReader) readLines(name string) []sourceLine {
 	if cached, ok := f.cache[name]; ok || f.ctx.Err() != nil {
 		return cached
@@ -112,15 +112,21 @@ func (f *fileReader) isExecutable(name string) bool {
 // their files can block or consume data.
 var virtualDirs = []string{"/proc/", "/sys/", "/dev/"}
 
-// readText returns the content of a text file. It returns "" for a binary file, which it detects by
-// a NUL in the first 512 bytes.
+// isLog recognizes a log by its path, and OpenBao's audit log also by its first bytes. A log mentions
+// what other programs have done.
+func isLog(name string, head []byte) bool {
+	return strings.HasPrefix(name, "/var/log/") || strings.HasSuffix(name, ".log") || bytes.HasPrefix(head, []byte(`{"time":`))
+}
+
+// readText returns the content of a text file. It returns "" for a log, and for a binary file, which it
+// detects by a NUL in the first 512 bytes.
 func (f *fileReader) readText(name string) (string, error) {
 	if slices.ContainsFunc(virtualDirs, func(dir string) bool { return strings.HasPrefix(name, dir) }) {
 		return "", nil
 	}
 	head, err := safefs.ReadFileInRoot(f.rootFD, name, 512)
 	switch {
-	case bytes.IndexByte(head, 0) >= 0:
+	case bytes.IndexByte(head, 0) >= 0, isLog(name, head):
 		return "", nil
 	case err != nil && !errors.Is(err, safefs.ErrTooLarge):
 		return "", err
