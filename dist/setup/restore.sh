@@ -136,6 +136,17 @@ call_restored_bao() {
 # call_as_site PROGRAM ARGUMENT... runs a program with the profile's variables.
 call_as_site() { env -i PATH="$PATH" sh -c '. /etc/profile.d/openbao.sh && exec "$@"' sh "$@"; }
 
+# keep_login makes a restored profile name the file with root's login, unless it names one.
+keep_login() {
+	. "$share/setup/openbao.sh"
+	by_hand=$restore_by_hand
+	if [ ! -e "$profile" ]; then
+		echo "To use root's login, set BAO_TOKEN_PATH=$login_file, besides your BAO_ADDR and BAO_CACERT."
+	elif ! grep -q BAO_TOKEN_PATH "$profile"; then
+		{ awk 1 "$profile" && print_token_path; } | rewrite "$profile"
+	fi
+}
+
 restore_safeguards() {
 	. "$share/setup/safeguards.sh"
 	# shellcheck disable=SC2317 # enable_safeguards calls it
@@ -177,6 +188,7 @@ run() {
 	call_omen restore begin --rehearse="$rehearse" --yes="$yes" --token-file="$login_file" -- "$backup" >"$work/verified" || stop
 	if $rehearse; then return; fi
 	mv "$work/verified" "$work/facts"
+	if is_fact has_openbao; then keep_login; fi
 	restore_keylime
 	restore_safeguards
 	call_restored_bao omen restore finish
