@@ -62,8 +62,8 @@ func (r *Restore) adaptRestoredFleet(fleet *openbao.Client) error {
 		return nil
 	}
 	plan := setup.UsePlugin(fleet)
-	for _, step := range plan.Steps {
-		r.Operator.Say("The snapshot has another plugin version: %s.", step.Description)
+	if len(plan.Steps) > 0 {
+		r.Operator.Say("The snapshot has another plugin version. Switching to the installed plugin.")
 	}
 	if err := plan.Execute(); err != nil {
 		return fmt.Errorf("load the plugin: %w", err)
