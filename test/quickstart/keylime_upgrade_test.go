@@ -6,8 +6,6 @@ package quickstart
 
 import (
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -67,7 +65,8 @@ func TestUpgradeOfUsedSite(t *testing.T) {
 	s.wantInService()
 
 	follow("docs/upgrade.md#upgrade-omen", "1. Install the packages on every OpenBao node", "2. Switch OpenBao to the new plugin")
-	s.wantInService()
+	s.wantServing()
+	s.expect(10, "omen status", "^node1 .* a quote without PCR 10", "^3 of 4 hosts are healthy") // as the changelog says
 	follow("docs/upgrade.md#upgrade-omen", "3. Upgrade the hosts")
 	s.web4.mustRun("apt-get -qq install ./packages/omen-agent_*_amd64.deb")
 	s.node.measureInstalled("/usr/bin/omen-agent")
@@ -96,8 +95,7 @@ func newUsedSite(t *testing.T) *usedSite {
 	t.Helper()
 	runtime.LockOSThread() // the containers are killed when this thread exits
 	tools := must.Get(testnet.FindTools())(t)
-	build := exec.CommandContext(t.Context(), filepath.Join(tools.Module, "test/setup/released-packages.sh"), releases.Previous)
-	old := strings.TrimSpace(string(must.Get(build.Output())(t))) + ":/root/old"
+	old := releasedPackages(t, tools, releases.Previous) + ":/root/old"
 	createBridge(t)
 	private, public := newSSHKeyPair(t)
 	s := &usedSite{keylimeEnv: &keylimeEnv{debianHost: startServer(t, tools, private, tools.Venv, old), tools: tools, sshKey: public}}
@@ -134,8 +132,14 @@ func newUsedSite(t *testing.T) *usedSite {
 	return s
 }
 
-// wantInService checks from outside.
 func (s *usedSite) wantInService() {
+	s.t.Helper()
+	s.wantServing()
+	s.waitForNoProblems()
+}
+
+// wantServing checks from outside.
+func (s *usedSite) wantServing() {
 	s.t.Helper()
 	s.waitForAttestations(s.uuid)
 	s.waitForOutput("omen host node1", `attested by Keylime \(policy "base"\)`)
@@ -143,7 +147,6 @@ func (s *usedSite) wantInService() {
 	for _, name := range []string{"web3", "web4"} {
 		wantServed(s.t, s.mustRun("omen ca --pem"), name, name+".example.test")
 	}
-	s.waitForNoProblems()
 }
 
 // reboot keeps node1 off until the verifier has given up on it, as in most real reboots.
