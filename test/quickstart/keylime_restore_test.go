@@ -25,6 +25,10 @@ func keylimeRestorePage() page {
 	return page{path: "docs/outages.md#restore-keylimes-machine", sections: []string{"Restore Keylime's machine"}}
 }
 
+func plainRestorePage(section string) page {
+	return page{path: "docs/outages.md#restore-a-plain-snapshot", sections: []string{"Restore a plain snapshot", section}}
+}
+
 const (
 	// offsiteCopy stands for the other machine with a directory that the test moves.
 	offsiteCopy       = "#!/bin/sh\nmkdir -p /var/tmp/offsite && exec cp \"$1\" /var/tmp/offsite/\n"
@@ -106,7 +110,7 @@ func TestRestoreOfSeparateMachines(t *testing.T) {
 	s.replaceBao("web5")
 	s.mustRun("mv openbao-*.snap openbao.snap && rm ./*.zip")
 	s.WriteFile("/root/fleet.toml", fleetFile+"\n")
-	s.followRestore(page{path: "docs/outages.md#restore-a-plain-snapshot"}, "bao")
+	s.followRestore(plainRestorePage("If the machine ran only OpenBao"), "bao")
 	s.node.expect(0, "omen-agent renew && "+secretOnNode, "from-the-backup")
 	s.expect(0, timersAreOn+" && systemctl start omen-backup.service && cat /etc/omen/backup.env", "^active active active$", "bao.example.test:8200")
 }
