@@ -3,7 +3,7 @@
 // Package vm tests Omen's packages in a QEMU virtual machine, for behavior that a container cannot
 // reproduce. The VM has a real kernel with its TPM driver behind /dev/tpmrm0, UEFI firmware (OVMF)
 // that measures the boot and keeps an event log, and udev. The tests also cover network startup,
-// suspend, clock changes, a long power outage and Podman containers.
+// suspend, clock changes, a long power outage, Podman containers, an overlay root and an encrypted disk.
 //
 // QEMU uses KVM if that works, and emulation otherwise. The tests use only their own test network,
 // and leave no process behind.

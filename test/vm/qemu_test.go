@@ -37,6 +37,7 @@ type virtualMachine struct {
 	dir           string
 	tpm           *tpmsim.State
 	netdevOptions string        // additional options for QEMU's -netdev
+	extraArgs     []string      // additional arguments for QEMU
 	emulated      bool          // use TCG, because /dev/kvm is missing or broken
 	extraBootTime time.Duration // added to guestTimeout for an emulated boot
 
@@ -114,7 +115,7 @@ func (vm *virtualMachine) startQEMU(ctx context.Context, kernelArgs []string) er
 		return err
 	}
 	defer log.Close()
-	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", vm.qemuArgs(kernelArgs)...)
+	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", append(vm.qemuArgs(kernelArgs), vm.extraArgs...)...)
 	qemu.Stdout, qemu.Stderr = log, log
 	if err := qemu.Start(); err != nil {
 		return fmt.Errorf("%w: run test/setup/debian-root.sh", err)

@@ -48,12 +48,12 @@ func TestUnattendedRenewalAfterOutage(t *testing.T) {
 	h.mustShell("omen apply --yes")
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(h.mustShell("bao read -field=certificate pki_root/cert/ca; rm .*-token; sync")))
-	first := h.waitForWebsite(roots, time.Now())
+	first := h.waitForWebsite(roots, "bao.example.test", time.Now())
 
 	must.OK(h.T, h.vm.powerOff())
 	later := time.Now().Add(outageDuration)
 	must.OK(h.T, h.vm.boot(ctx, normalInit, fmt.Sprintf("systemd.clock_usec=%d", later.UnixMicro())))
-	second := h.waitForWebsite(roots, first.NotAfter.Add(time.Hour))
+	second := h.waitForWebsite(roots, "bao.example.test", first.NotAfter.Add(time.Hour))
 	t.Logf("valid until %s, then until %s", first.NotAfter, second.NotAfter)
 	h.CheckUnitStates(map[string]string{"omen-auto-unseal.service": "active success", debian.AgentService: "active success"})
 }
@@ -114,12 +114,12 @@ func (h *testHost) mustShell(script string) string {
 	return output
 }
 
-// waitForWebsite waits until nginx serves a certificate that is valid at validAt, and returns it.
-func (h *testHost) waitForWebsite(roots *x509.CertPool, validAt time.Time) (leaf *x509.Certificate) {
+// waitForWebsite waits until nginx serves a certificate for name that is valid at validAt, and returns it.
+func (h *testHost) waitForWebsite(roots *x509.CertPool, name string, validAt time.Time) (leaf *x509.Certificate) {
 	h.T.Helper()
 	ctx, cancel := context.WithTimeout(h.Context, openBaoTimeout)
 	defer cancel()
-	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: "bao.example.test", Time: func() time.Time { return validAt }}}
+	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, ServerName: name, Time: func() time.Time { return validAt }}}
 	tick := time.Tick(2 * time.Second) // poll slowly, because handshakes are expensive in the VM
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 20*time.Second)
