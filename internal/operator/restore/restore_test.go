@@ -259,7 +259,7 @@ func TestPlainSnapshotIsRestoredWithMachinesConfiguration(t *testing.T) {
 	}
 	s.stopServer()
 	m := newMachine(t, "bao")
-	wantError(t, m.newRestore(files[0], s.asRoot()).begin(t), "/var/log/elsewhere/audit.log")
+	wantError(t, m.newRestore(files[0], s.asRoot()).begin(t), `the audit log "/var/log/elsewhere/audit.log" that the snapshot names`)
 	for _, name := range []string{backup.ServerConfigFile, certFile, keyFile} {
 		m.write(name, s.read(name), 0o644)
 	}

@@ -145,17 +145,25 @@ func (s *stagingServer) stop() {
 
 // awaitActive fails at once if the server cannot open its audit log, which it would try forever.
 func (s *stagingServer) awaitActive(bao *openbao.Client) error {
+	var log []byte
 	lacksAuditLog := false
 	err := await(bao, "become active", func(bao *openbao.Client) bool {
-		log, _ := os.ReadFile(s.logFile()) // without the log, the wait only takes longer
+		log, _ = os.ReadFile(s.logFile()) // without the log, the wait only takes longer
 		lacksAuditLog = bytes.Contains(log, []byte("failed to setup audit table"))
 		return lacksAuditLog || bao.IsActive()
 	})
 	if lacksAuditLog {
-		err = errhint.Errorf("the directory of that log must exist, and belong to OpenBao's user. Then run the same command again",
-			"the temporary OpenBao cannot open the audit log that the snapshot names")
+		err = auditLogError(string(log))
 	}
 	return s.explain(err)
+}
+
+// auditLogError names the audit log's path, because the end of the server's log may not.
+func auditLogError(log string) error {
+	_, rest, _ := strings.Cut(log, "unable to open ")
+	quotedPath, _ := strconv.QuotedPrefix(rest) // empty if the device is not a file
+	return errhint.Errorf("the directory of that log must exist, and belong to OpenBao's user. Then run the same command again",
+		"the temporary OpenBao cannot open the audit log %s", termsafe.Line(strings.TrimSpace(quotedPath+" that the snapshot names")))
 }
 
 // explain adds the end of the server's log to an error.
