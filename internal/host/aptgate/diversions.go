@@ -41,7 +41,8 @@ func (g *Gate) allowDiversions(ctx context.Context, limits timeouts) error {
 		err = nil
 	}
 	q.record.Diverted = targets(diversions)
-	return errors.Join(err, q.record.save())
+	saveErr := q.record.save()
+	return errors.Join(err, saveErr)
 }
 
 // submitDiversions adds to the stored list, because that also names the versions which apt has yet to unpack.
