@@ -112,7 +112,7 @@ func TestKeylimeGuideWithSeparateServers(t *testing.T) {
 	s := newSeparateSite(t)
 	s.attestNewSite()
 	s.assignPolicy()
-	s.follow(separateSiteGuide, "6. Check whether a host is attested")
+	s.follow(separateSiteGuide, "4. Check whether a host is attested")
 	s.follow(checkGuide)
 	s.waitForNoProblems()
 	s.expect(0, "podman ps --all --quiet", `\A\z`)
