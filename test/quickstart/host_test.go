@@ -100,7 +100,13 @@ func newHostFromImage(t *testing.T, tools testnet.Tools, archive, name string, b
 func (h *debianHost) replaceTPM(state *tpmsim.State) {
 	h.t.Helper()
 	tpm := must.Get(state.Start(tpmsim.Options{}))(h.t)
-	h.t.Cleanup(func() { must.OK(h.t, tpm.Stop()) })
+	h.t.Cleanup(func() {
+		// This runs before the container's own cleanup, and a TPM cannot stop while a program is connected to it.
+		if !h.t.Failed() { // otherwise the host's journal is still needed
+			must.OK(h.t, h.PowerOff())
+		}
+		must.OK(h.t, tpm.Stop())
+	})
 	h.tpm = tpm
 	h.WritableBinds = []string{nspawn.TPMBind(tpm)}
 }
