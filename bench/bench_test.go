@@ -56,7 +56,7 @@ func TestPartialRunKeepsPreviousResults(t *testing.T) {
 	file := filepath.Join(b.tools.Module, "bench", "results.json")
 	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
 	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33, "notes": ["herd: kept", "plan: outdated"]}`), 0o644))
-	selected, err := selectGroups("verification,single,raft3,renewal,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,programs,cost,daily,status-keylime,fleet")
+	selected, err := selectGroups("verification,single,raft3,renewal,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,programs,backup,cost,daily,status-keylime,fleet")
 	if err == nil {
 		err = b.loadPreviousResults(selected)
 	}

@@ -69,6 +69,7 @@ var groups = []group{
 		return runInTestNetwork(ctx, b, keylimePullSubcommand)
 	}},
 	{name: "programs", fullOnly: true, measure: measurePrograms},
+	{name: "backup", fullOnly: true, measure: measureBackup},
 	{name: "firsthour", measure: measureFirstHour},
 	{name: "cost", fullOnly: true, measure: measureCost},
 	{name: "daily", fullOnly: true, measure: measureDaily},

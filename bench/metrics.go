@@ -306,6 +306,12 @@ var defaultSections = []section{
 		}, packageCacheMetrics...),
 	},
 	{
+		"Backups and restores",
+		"One machine with OpenBao and Keylime's two SQLite databases. Each host stands for 30 kB of random data in OpenBao, and 8 kB in each database. " +
+			"The restore's time leaves out the starts of OpenBao, and both sides wait until OpenBao has loaded the snapshot.",
+		backupMetrics,
+	},
+	{
 		"The first hour",
 		"The commands of the guides for nginx and for adding hosts, typed on fresh machines with a real systemd, nginx and software TPMs: from an OpenBao that runs to certificates that nginx serves on two hosts. Installing the packages counts.",
 		[]namedMetric{

@@ -2,14 +2,7 @@
 
 package main
 
-import (
-	"context"
-	"fmt"
-	"os"
-	"os/exec"
-	"regexp"
-	"strconv"
-)
+import "context"
 
 var packageCacheMetrics = []namedMetric{
 	{"downloads_per_package", atMost(1, "downloads of each package by the tenant's host, when 100 hosts install the same update")},
@@ -21,27 +14,11 @@ var packageCacheMetrics = []namedMetric{
 func measurePackageCache(ctx context.Context, b *bench) (map[string]float64, error) {
 	var output []byte
 	for name, size := range map[string]int{"FleetUpdate": 100, "Digests": b.fullOrShort(300, 10)} {
-		cmd := exec.CommandContext(ctx, "go", "test", "-trimpath", "-vet=off", "-timeout=30m", "-run=^$",
-			"-bench=^Benchmark"+name+"$", fmt.Sprintf("-benchtime=%dx", size), "./internal/host/packagecache")
-		cmd.Dir = b.tools.Module
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		lines, err := cmd.CombinedOutput()
-		if err != nil {
-			return nil, fmt.Errorf("%w\n%s", err, lines)
-		}
-		output = append(output, lines...)
-	}
-	metrics := map[string]float64{}
-	for _, m := range packageCacheMetrics {
-		match := regexp.MustCompile(`([0-9.]+) ` + m.name + `\b`).FindSubmatch(output)
-		if match == nil {
-			return nil, fmt.Errorf("no %s in:\n%s", m.name, output)
-		}
-		value, err := strconv.ParseFloat(string(match[1]), 64)
+		lines, err := b.runGoBenchmark(ctx, "./internal/host/packagecache", name, size)
 		if err != nil {
 			return nil, err
 		}
-		metrics[m.name] = value
+		output = append(output, lines...)
 	}
-	return metrics, nil
+	return parseGoBenchmark(output, packageCacheMetrics)
 }

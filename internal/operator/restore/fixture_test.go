@@ -54,11 +54,11 @@ audit "file" "main" {
 // A machine is a directory that stands for a machine's root, with a real OpenBao.
 type machine struct {
 	backup.Machine
-	t      *testing.T
+	t      testing.TB
 	server *exec.Cmd // nil unless OpenBao runs
 }
 
-func newMachine(t *testing.T, name string) *machine {
+func newMachine(t testing.TB, name string) *machine {
 	testenv.Require(t, testenv.Root(), baotest.OpenBao(), testenv.Program("sqlite3"))
 	root := must.Get(os.MkdirTemp("", "omen-restore-"))(t) // short enough for a socket, and open to OpenBao's user
 	must.OK(t, os.Chmod(root, 0o755))
@@ -127,7 +127,7 @@ type site struct {
 	now        time.Time
 }
 
-func freePort(t *testing.T) string {
+func freePort(t testing.TB) string {
 	listener := must.Get(net.Listen("tcp", "127.0.0.1:0"))(t)
 	defer listener.Close()
 	return fmt.Sprint(listener.Addr().(*net.TCPAddr).Port)
@@ -151,7 +151,7 @@ func (m *machine) installServer(config string) (port string) {
 	return port
 }
 
-func newSite(t *testing.T) *site {
+func newSite(t testing.TB) *site {
 	s := &site{machine: newMachine(t, "bao"), now: time.Now().Add(-72 * time.Hour)}
 	port := s.installServer(serverConfig)
 	config := &api.Config{Address: "https://127.0.0.1:" + port, HttpClient: api.DefaultConfig().HttpClient}
@@ -200,7 +200,7 @@ func (s *site) jobToken() (string, error) {
 }
 
 // save runs a machine's job in a new directory, and returns the files.
-func (s *site) save(t *testing.T, m *machine) []string {
+func (s *site) save(t testing.TB, m *machine) []string {
 	t.Helper()
 	return must.Get(s.job(m, t.TempDir()).Run(t.Context()))(t).Files
 }
@@ -246,19 +246,19 @@ func (m *machine) newRestore(path string, o *operator) *Restore {
 	}
 }
 
-func (r *Restore) begin(t *testing.T) error {
+func (r *Restore) begin(t testing.TB) error {
 	_, err := r.Begin(t.Context())
 	return err
 }
 
-func wantError(t *testing.T, err error, text string) {
+func wantError(t testing.TB, err error, text string) {
 	t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
 		t.Fatalf("got the error %v, want %q", err, text)
 	}
 }
 
-func wantText(t *testing.T, got string, parts ...string) {
+func wantText(t testing.TB, got string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(got, part) {

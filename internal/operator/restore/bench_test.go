@@ -1,7 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//go:build long
-
 package restore
 
 import (
@@ -35,7 +33,7 @@ func (s *site) fill(hosts int) {
 }
 
 // runBaseline runs OpenBao's own snapshot command, and copies both databases.
-func (s *site) runBaseline(t *testing.T, verb, dir string) {
+func (s *site) runBaseline(t testing.TB, verb, dir string) {
 	endpoint := must.Get((&Restore{Machine: s.Machine}).findEndpoint())(t)
 	command := exec.Command(must.Get(baotest.FindBao())(t), "operator", "raft", "snapshot", verb, dir+"/openbao.snap")
 	command.Env = []string{"BAO_ADDR=https://127.0.0.1:" + endpoint.Port, "BAO_TLS_SERVER_NAME=" + serverName, "BAO_CACERT=" + endpoint.CAFile, "BAO_TOKEN=" + s.rootToken}
@@ -52,7 +50,7 @@ func timed(work func()) time.Duration {
 }
 
 // timeRestore returns the time of a restore's work on the backup's data. It leaves out the starts of OpenBao.
-func (s *site) timeRestore(t *testing.T, archive string) (total time.Duration) {
+func (s *site) timeRestore(t testing.TB, archive string) (total time.Duration) {
 	m := newMachine(t, "bao")
 	var r *Restore
 	total += timed(func() { r = m.newRestore(archive, s.asRoot()) })
@@ -71,40 +69,44 @@ func (s *site) timeRestore(t *testing.T, archive string) (total time.Duration) {
 	return total
 }
 
-// TestSpeed compares a backup and a restore with OpenBao's own command plus a plain copy of the databases. That
-// command returns before OpenBao has loaded the snapshot, so its time includes the wait for the restored data.
-func TestSpeed(t *testing.T) {
-	const pairs, limit = 5, 2.0
+// BenchmarkBackupAndRestore compares a backup and a restore with OpenBao's own command plus a plain copy of the
+// databases. "make bench" runs it with -benchtime=1x.
+func BenchmarkBackupAndRestore(b *testing.B) {
 	for _, hosts := range []int{100, 1000} {
-		t.Run(fmt.Sprint(hosts), func(t *testing.T) {
-			s := newSite(t)
+		b.Run(fmt.Sprint(hosts), func(b *testing.B) {
+			s := newSite(b)
 			s.addKeylime()
 			s.fill(hosts)
-			must.Get(s.SetUp(s.bao))(t)
-			ratios := map[string][]float64{}
-			record := func(name string, omen, baseline time.Duration) {
-				t.Logf("%s: %v against %v", name, omen, baseline)
-				ratios[name] = append(ratios[name], omen.Seconds()/baseline.Seconds())
-			}
+			must.Get(s.SetUp(s.bao))(b)
+			const pairs = 5
+			var backups, restores []float64
 			for range pairs {
-				dir := t.TempDir()
-				job := s.job(s.machine, dir)
-				var result backup.Result
-				record("backup", timed(func() { result = must.Get(job.Run(t.Context()))(t) }), timed(func() { s.runBaseline(t, "save", dir) }))
-				s.bao.Apply(openbao.Write("kv/later", openbao.Fields{"value": "later"}))
-				record("restore", s.timeRestore(t, result.Files[0]), timed(func() {
-					s.runBaseline(t, "restore", dir)
-					must.OK(t, await(s.bao, "restore", func(bao *openbao.Client) bool { return bao.Read("kv/later") == nil && bao.Err() == nil }))
-				}))
-				must.OK(t, await(s.bao, "become active", (*openbao.Client).IsActive))
+				backupRatio, restoreRatio := s.measurePair(b)
+				backups = append(backups, backupRatio)
+				restores = append(restores, restoreRatio)
 			}
-			for name, values := range ratios {
-				median := slices.Sorted(slices.Values(values))[pairs/2]
-				t.Logf("%s of %d hosts: the median ratio is %.2f", name, hosts, median)
-				if median > limit {
-					t.Errorf("%s takes %.2f times as long as OpenBao's command, want at most %.0f", name, median, limit)
-				}
-			}
+			slices.Sort(backups)
+			slices.Sort(restores)
+			b.ReportMetric(backups[pairs/2], fmt.Sprintf("backup_%d_over_snapshot", hosts))
+			b.ReportMetric(restores[pairs/2], fmt.Sprintf("restore_%d_over_snapshot", hosts))
 		})
 	}
+}
+
+// measurePair returns the times of one backup and one restore, each divided by the time of its baseline.
+func (s *site) measurePair(t testing.TB) (backupRatio, restoreRatio float64) {
+	dir := t.TempDir()
+	job := s.job(s.machine, dir)
+	var result backup.Result
+	backupTime := timed(func() { result = must.Get(job.Run(t.Context()))(t) })
+	saveTime := timed(func() { s.runBaseline(t, "save", dir) })
+
+	s.bao.Apply(openbao.Write("kv/later", openbao.Fields{"value": "later"}))
+	restoreTime := s.timeRestore(t, result.Files[0])
+	loadTime := timed(func() {
+		s.runBaseline(t, "restore", dir) // returns before OpenBao has loaded the snapshot
+		must.OK(t, await(s.bao, "restore", func(bao *openbao.Client) bool { return bao.Read("kv/later") == nil && bao.Err() == nil }))
+	})
+	must.OK(t, await(s.bao, "become active", (*openbao.Client).IsActive))
+	return backupTime.Seconds() / saveTime.Seconds(), restoreTime.Seconds() / loadTime.Seconds()
 }
