@@ -92,8 +92,9 @@ func runPage(t *testing.T, module string, p page, hosts ...*debianHost) {
 	if len(p.sections) > 0 {
 		blocks = slices.DeleteFunc(blocks, func(b mdtest.Block) bool { return !slices.Contains(p.sections, b.Section) })
 	}
-	if !slices.ContainsFunc(blocks, func(b mdtest.Block) bool { return b.Lang == "console" }) {
-		t.Fatalf("%s has no commands to run in sections %q", p.path, p.sections)
+	isStep := func(b mdtest.Block) bool { return b.Lang == "console" || len(mdtest.Directives(text, b)) > 0 }
+	if !slices.ContainsFunc(blocks, isStep) {
+		t.Fatalf("%s has no steps to follow in sections %q", p.path, p.sections)
 	}
 	for _, block := range blocks {
 		r.runBlock(block, mdtest.Directives(text, block))
