@@ -111,8 +111,8 @@ func (s *separateSite) waitForAttestations(uuid string) agentRecord {
 func TestKeylimeGuideWithSeparateServers(t *testing.T) {
 	s := newSeparateSite(t)
 	s.attestNewSite()
-	s.assignPolicy()
 	s.follow(separateSiteGuide, "4. Check whether a host is attested")
+	s.assignPolicy()
 	s.follow(checkGuide)
 	s.waitForNoProblems()
 	s.expect(0, "podman ps --all --quiet", `\A\z`)
