@@ -52,8 +52,9 @@ type report struct {
 	elapsed time.Duration
 }
 
-// maxIdleRSS is the limit for the resident memory of an idle daemon, in KiB.
-const maxIdleRSS = 20 << 10
+// maxIdleMemory is the limit for the private memory of an idle daemon, in KiB. How much of the soaker's own
+// binary is resident depends on the kernel, and cannot show a leak. "make bench" limits that for omen-agent.
+const maxIdleMemory = 8 << 10
 
 // TestSoakRenewalsWithRandomFaults renews 200 times, and injects a fault into about half of the
 // renewals.
@@ -210,8 +211,8 @@ func (env *soakEnv) checkResourceGrowth(reports []report, last report) {
 	}
 	rss := func(r report) int { return r.RSS }
 	env.t.Logf("memory: at most %d KiB in the first %d renewals, %d KiB at the end, %d KiB idle", warmupMax(rss), warmupRenewals, last.RSS, last.Idle)
-	if last.Idle == 0 || last.Idle > maxIdleRSS {
-		env.t.Errorf("idle memory: %d KiB after %d renewals, want at most %d", last.Idle, len(reports), maxIdleRSS)
+	if last.Idle == 0 || last.Idle > maxIdleMemory {
+		env.t.Errorf("idle memory: %d KiB after %d renewals, want at most %d", last.Idle, len(reports), maxIdleMemory)
 	}
 	if last.RSS > warmupMax(rss)*5/4 {
 		env.t.Errorf("memory: %d KiB at the end, at most %d KiB in the first %d renewals", last.RSS, warmupMax(rss), warmupRenewals)

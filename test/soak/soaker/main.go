@@ -73,7 +73,7 @@ func (h *stdinDrivenHost) Reconcile(ctx context.Context) (*agent.State, error) {
 // A report is the JSON output for one renewal attempt.
 type report struct {
 	Error       string `json:"error"`
-	Idle        int    `json:"idle"` // RSS in KiB during the wait before the attempt
+	Idle        int    `json:"idle"` // private memory in KiB during the wait before the attempt
 	RSS         int    `json:"rss"`  // RSS in KiB after the attempt, before memory is released
 	Descriptors int    `json:"descriptors"`
 	Goroutines  int    `json:"goroutines"`
@@ -86,20 +86,20 @@ func (h *stdinDrivenHost) Renew(ctx context.Context, reasons []agent.Reason) (*a
 		return nil, errors.Join(io.EOF, h.lines.Err())
 	}
 	outcome, renewErr := h.Agent.Renew(ctx, reasons)
-	r := report{Idle: int(idleRSS.Load()), RSS: residentKiB(), Descriptors: countDescriptors(), Goroutines: runtime.NumGoroutine()}
+	r := report{Idle: int(idleMemory.Load()), RSS: memoryKiB("VmRSS"), Descriptors: countDescriptors(), Goroutines: runtime.NumGoroutine()}
 	if renewErr != nil {
 		r.Error = renewErr.Error()
 	}
 	return outcome, errors.Join(renewErr, json.NewEncoder(os.Stdout).Encode(r))
 }
 
-// residentKiB returns the resident memory of this process in KiB, or 0 if it is unknown.
-func residentKiB() (kib int) {
+// memoryKiB returns a field of this process's status, or 0 if it is unknown.
+func memoryKiB(field string) (kib int) {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return 0
 	}
-	_, after, _ := strings.Cut(string(text), "VmRSS:")
+	_, after, _ := strings.Cut(string(text), field+":")
 	_, _ = fmt.Sscan(after, &kib)
 	return kib
 }
@@ -112,8 +112,8 @@ func countDescriptors() int {
 	return len(entries)
 }
 
-// idleRSS is the resident memory during the most recent wait, in KiB.
-var idleRSS atomic.Int64
+// idleMemory is the private memory during the most recent wait, in KiB.
+var idleMemory atomic.Int64
 
 // instantClock is a clock for the daemon whose waits return immediately.
 type instantClock struct{ elapsed atomic.Int64 }
@@ -122,7 +122,7 @@ func (c *instantClock) Now() time.Time         { return time.Now() }
 func (c *instantClock) Elapsed() time.Duration { return time.Duration(c.elapsed.Load()) }
 
 func (c *instantClock) WaitUntil(_ context.Context, t time.Time) error {
-	idleRSS.Store(int64(residentKiB()))
+	idleMemory.Store(int64(memoryKiB("RssAnon")))
 	c.elapsed.Add(int64(max(time.Until(t), time.Millisecond)))
 	return nil
 }
