@@ -251,5 +251,6 @@ func (s *containerSite) startNewDeployment(link string) {
 	s.mustRun("{ tar -xOf /opt/image.tar ./etc/keylime/logging.conf; echo '# edited'; } >/etc/keylime/logging.conf && sha256sum /etc/keylime/* >site.sha256")
 	s.installOmen()
 	s.follow(link)
+	s.waitForServers() // a server ignores stop signals until it has started its workers
 	s.expect(0, "sha256sum --check --quiet site.sha256")
 }
