@@ -5,10 +5,8 @@ services:
     # The units do not notice a stopped container, so Docker must start it again after its own restart.
     restart: unless-stopped
     # Keylime's main process ignores stop signals, so send them to its workers too.
-    # Otherwise Docker waits at each stop, and then kills the server.
+    # Otherwise Docker waits for ten seconds at each stop, and then kills the server.
     init: true
-    # On a busy machine, a clean stop takes longer than the default of ten seconds.
-    stop_grace_period: 30s
     environment:
       TINI_KILL_PROCESS_GROUP: "1"
     volumes: &volumes
