@@ -3,6 +3,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"math"
 	"os"
 	"path/filepath"
@@ -17,7 +19,7 @@ import (
 // TestSelectGroups checks that groups are selected by name, in the order given.
 func TestSelectGroups(t *testing.T) {
 	for only, want := range map[string]string{
-		"":                  strings.TrimSuffix(groupNames(), ", reports, herd-10000, fleet-10000, scale"),
+		"":                  strings.TrimSuffix(groupNames(groups), ", reports, herd-10000, fleet-10000, scale"),
 		"scale":             "scale",
 		"herd":              "herd",
 		"herd,verification": "herd, verification",
@@ -31,7 +33,7 @@ func TestSelectGroups(t *testing.T) {
 			t.Errorf("selectGroups(%q) = %q, %v", only, got, err)
 		}
 	}
-	if _, err := selectGroups("herd,null"); err == nil || !strings.Contains(err.Error(), groupNames()) {
+	if _, err := selectGroups("herd,null"); err == nil || !strings.Contains(err.Error(), groupNames(groups)) {
 		t.Errorf("unknown group: got error %v", err)
 	}
 }
@@ -49,37 +51,60 @@ func TestWriteTable(t *testing.T) {
 	}
 }
 
-// TestPartialRunKeepsPreviousResults checks that running only some groups keeps the stored metrics
-// of the other groups. The report must include a note that lists the groups that were not rerun.
-func TestPartialRunKeepsPreviousResults(t *testing.T) {
-	b := &bench{metrics: map[string]float64{}, tools: testnet.Tools{Module: t.TempDir()}}
-	file := filepath.Join(b.tools.Module, "bench", "results.json")
-	must.OK(t, os.Mkdir(filepath.Dir(file), 0o755))
-	must.OK(t, os.WriteFile(file, []byte(`{"herd_10000_seconds": 33, "notes": ["herd: kept", "plan: outdated"]}`), 0o644))
-	selected, err := selectGroups("verification,single,raft3,renewal,reports,plan,steady,agent,services,keylime,firsthour,checkin,keylime-pull,programs,backup,cost,daily,status-keylime,fleet")
-	if err == nil {
-		err = b.loadPreviousResults(selected)
+func TestRunReplacesOnlyTheGroupsThatSucceed(t *testing.T) {
+	tools := testnet.Tools{Module: t.TempDir()}
+	must.OK(t, os.Mkdir(filepath.Join(tools.Module, "bench"), 0o755))
+	earlier := &bench{
+		tools:   tools,
+		metrics: map[string]float64{"plan_over_records": 1, "herd_1000_seconds": 2, "fleet_10000_plan_seconds": 3},
+		notes:   []string{"plan: old", "herd: old", "fleet-10000: old"},
+		runs:    map[string]string{"plan": "earlier", "herd": "earlier", "fleet-10000": "earlier"},
 	}
-	if err != nil || b.metrics["herd_10000_seconds"] != 33 || !slices.Equal(b.reusedGroups, []string{"herd"}) {
-		t.Errorf("%v, %v, %v", b.metrics, b.reusedGroups, err)
+	must.OK(t, earlier.writeResults())
+	load := func() *bench {
+		b := &bench{tools: tools, version: "v1.2.3", metrics: map[string]float64{}, runs: map[string]string{}}
+		must.OK(t, b.loadPreviousResults())
+		return b
 	}
-	if !slices.Equal(b.notes, []string{"herd: kept"}) {
-		t.Errorf("notes = %q, want only those of the group that is not measured again", b.notes)
+	fake := func(name, metric string, err error) group {
+		return group{name: name, measure: func(_ context.Context, b *bench) (map[string]float64, error) {
+			b.notef("new")
+			return map[string]float64{metric: 9}, err
+		}}
+	}
+
+	b := load()
+	selected := []group{fake("herd", "herd_1000_seconds", errors.New("broken")), fake("plan", "plan_over_records", nil)}
+	if err := b.measure(t.Context(), selected, b.writeResults); err == nil || err.Error() != "the group herd failed" {
+		t.Errorf("got error %v", err)
+	}
+
+	if got, want := load().notes, []string{"herd: old", "fleet-10000: old", "plan: new"}; !slices.Equal(got, want) {
+		t.Errorf("notes = %q, want %q", got, want)
+	}
+	page := string(must.Get(os.ReadFile(filepath.Join(tools.Module, "bench", "RESULTS.md")))(t))
+	for _, want := range []string{
+		"| `plan_over_records` | 9 |", "| `herd_1000_seconds` | 2 |", "| `fleet_10000_plan_seconds` | 3 |",
+		"- `make bench ONLY=plan`: 2", ", Omen v1.2.3, ", "- `make bench ONLY=herd,fleet-10000`: earlier.\n",
+	} {
+		if !strings.Contains(page, want) {
+			t.Errorf("want %q in:\n%s", want, page)
+		}
 	}
 }
 
-func TestDefaultRunKeepsFiguresAndMachineOfScaleRun(t *testing.T) {
-	tools := testnet.Tools{Module: t.TempDir()}
-	must.OK(t, os.Mkdir(filepath.Join(tools.Module, "bench"), 0o755))
-	earlier := &bench{tools: tools, metrics: map[string]float64{"fleet_10000_plan_seconds": 114}, scaleMachine: "another machine\n"}
-	must.OK(t, earlier.writeResults(""))
-
-	b := &bench{tools: tools, metrics: map[string]float64{}}
-	must.OK(t, b.loadPreviousResults(must.Get(selectGroups(""))(t)))
-	for _, want := range []string{"| `fleet_10000_plan_seconds` | 114 |", "or more hosts: another machine"} {
-		if markdown := b.renderMarkdown(); !strings.Contains(markdown, want) {
-			t.Errorf("want %q in:\n%s", want, markdown)
-		}
+func TestWholeRunsAreNamedByTheirTargets(t *testing.T) {
+	b := &bench{runs: map[string]string{}}
+	for _, g := range defaultGroups() {
+		b.runs[g.name] = "first"
+	}
+	for _, g := range scaleGroups() {
+		b.runs[g.name] = "second"
+	}
+	var out strings.Builder
+	b.writeRuns(&out)
+	if want := "- `make bench`: first.\n- `make bench-scale`: second.\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }
 

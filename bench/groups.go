@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -91,12 +92,22 @@ var groups = []group{
 	}},
 }
 
-func groupNames() string {
-	list := make([]string, len(groups))
-	for i, g := range groups {
-		list[i] = g.name
+// defaultGroups returns the groups of "make bench".
+func defaultGroups() []group {
+	return slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return g.optIn })
+}
+
+// scaleGroups returns the groups of "make bench-scale".
+func scaleGroups() []group {
+	return slices.DeleteFunc(slices.Clone(groups), func(g group) bool { return !g.optIn })
+}
+
+func groupNames(list []group) string {
+	names := make([]string, len(list))
+	for i, g := range list {
+		names[i] = g.name
 	}
-	return strings.Join(list, ", ")
+	return strings.Join(names, ", ")
 }
 
 // bench holds the settings and the results of one benchmark run.
@@ -108,10 +119,8 @@ type bench struct {
 	buildDir     string // temporary directory for binaries built for this run
 	metrics      map[string]float64
 	currentGroup string
-	notes        []string // raw observations for results.json, each prefixed with its group
-	reusedGroups []string // groups whose metrics are from an earlier run
-	machine      string   // date and machine of the last run of a default group
-	scaleMachine string   // the same for the groups of "make bench-scale"
+	notes        []string          // raw observations for results.json, each prefixed with its group
+	runs         map[string]string // for each group, the run that measured it; see describeRun
 }
 
 func newBench(short bool, dataDir string) (*bench, error) {
@@ -119,7 +128,7 @@ func newBench(short bool, dataDir string) (*bench, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &bench{short: short, dataDir: dataDir, tools: tools, metrics: map[string]float64{}}
+	b := &bench{short: short, dataDir: dataDir, tools: tools, metrics: map[string]float64{}, runs: map[string]string{}}
 	if b.version, err = tools.Version(context.Background()); err != nil {
 		return nil, err
 	}
@@ -132,30 +141,39 @@ func newBench(short bool, dataDir string) (*bench, error) {
 // Close removes the binaries that were built for this run.
 func (b *bench) Close() { _ = os.RemoveAll(b.buildDir) }
 
-func (b *bench) run(ctx context.Context, selected []group) error {
-	if err := b.buildNullPlugin(ctx); err != nil {
-		return err
-	}
-	machine := describeMachine(ctx, b.dataDir)
-	var failures []error // later groups still run, so that one long run shows every failure
+// measure runs the groups, and calls save after each one that succeeds, so that a failure or an
+// interruption costs only one group. It returns the failures of all groups.
+func (b *bench) measure(ctx context.Context, selected []group, save func() error) error {
+	run := describeRun(ctx, b.version, b.dataDir)
+	var failures []error
 	for _, g := range selected {
-		b.currentGroup = g.name
-		start := time.Now()
-		metrics, err := g.measure(ctx, b)
-		if err != nil {
+		if err := b.measureGroup(ctx, g); err != nil {
 			fmt.Fprintf(os.Stderr, "bench: %s: %v\n", g.name, err)
 			failures = append(failures, fmt.Errorf("the group %s failed", g.name))
 			continue
 		}
-		maps.Copy(b.metrics, metrics)
-		if g.optIn {
-			b.scaleMachine = machine
-		} else {
-			b.machine = machine
+		b.runs[g.name] = run
+		if err := save(); err != nil {
+			return err
 		}
-		fmt.Fprintf(os.Stderr, "bench: %s took %s: %v\n", g.name, time.Since(start).Round(time.Second), metrics)
 	}
 	return errors.Join(failures...)
+}
+
+// measureGroup replaces the group's metrics and notes. If it fails, the earlier ones stay.
+func (b *bench) measureGroup(ctx context.Context, g group) error {
+	earlierNotes := b.notes
+	b.notes = slices.DeleteFunc(slices.Clone(b.notes), func(note string) bool { return strings.HasPrefix(note, g.name+": ") })
+	b.currentGroup = g.name
+	start := time.Now()
+	metrics, err := g.measure(ctx, b)
+	if err != nil {
+		b.notes = earlierNotes
+		return err
+	}
+	maps.Copy(b.metrics, metrics)
+	fmt.Fprintf(os.Stderr, "bench: %s took %s: %v\n", g.name, time.Since(start).Round(time.Second), metrics)
+	return nil
 }
 
 // buildNullPlugin builds the null plugin with the same build mode as the real plugin.

@@ -18,12 +18,12 @@ import (
 	"funlab.casa/omen/internal/testutil/baotest"
 )
 
-// describeMachine returns one line with the date, the hardware and the software versions of this
-// run.
-func describeMachine(ctx context.Context, dir string) string {
+// describeRun returns one line with the date, the hardware and the software versions of this run.
+// The version of a development build names its commit.
+func describeRun(ctx context.Context, omenVersion, dir string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s, %d cores of %s, Linux %s, %s", time.Now().UTC().Format(time.DateOnly),
-		runtime.NumCPU(), cpuModel(), kernelRelease(), runtime.Version())
+	fmt.Fprintf(&b, "%s, Omen %s, %d cores of %s, Linux %s, %s", time.Now().UTC().Format(time.DateOnly),
+		omenVersion, runtime.NumCPU(), cpuModel(), kernelRelease(), runtime.Version())
 	if bao, err := baotest.FindBao(); err == nil {
 		if version, err := exec.CommandContext(ctx, bao, "version").Output(); err == nil {
 			fmt.Fprintf(&b, ", %s", strings.Join(strings.Fields(string(version))[:2], " "))
@@ -32,7 +32,6 @@ func describeMachine(ctx context.Context, dir string) string {
 	if latency, err := measureSyncLatency(dir); err == nil {
 		fmt.Fprintf(&b, ", a disk that syncs 4 KiB in %.2f ms (median)", latency.Seconds()*1000)
 	}
-	b.WriteString(".\n")
 	return b.String()
 }
 

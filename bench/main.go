@@ -51,7 +51,7 @@ func exitCode(err error) int {
 
 func runBenchmarks() error {
 	short := flag.Bool("short", false, "fewer pairs and hosts; print, and write no file")
-	only := flag.String("only", "", "groups to measure, comma-separated, of "+groupNames()+"; print, and write no file")
+	only := flag.String("only", "", "groups to measure, comma-separated, of "+groupNames(groups)+"; print, and write no file")
 	update := flag.Bool("update", false, "with -only: write the files, too, and keep there what was not measured")
 	dir := flag.String("dir", "", "where the servers keep their data; the system's directory for temporary files by default")
 	flag.Parse()
@@ -71,22 +71,20 @@ func runBenchmarks() error {
 	if *short && *only == "" {
 		selected = slices.DeleteFunc(selected, func(g group) bool { return g.fullOnly })
 	}
-	writesFiles := !*short && (*only == "" || *update)
-	if writesFiles {
-		if err := b.loadPreviousResults(selected); err != nil {
+	save := func() error { return nil }
+	if !*short && (*only == "" || *update) {
+		if err := b.loadPreviousResults(); err != nil {
 			return err
 		}
+		save = b.writeResults
 	}
-	runErr := b.run(ctx, selected)
-	markdown := b.renderMarkdown()
-	fmt.Print(markdown)
-	if runErr != nil {
-		return runErr
+	if err := b.buildNullPlugin(ctx); err != nil {
+		return err
 	}
-	if writesFiles {
-		if err := b.writeResults(markdown); err != nil {
-			return err
-		}
+	err = b.measure(ctx, selected, save)
+	fmt.Print(b.renderMarkdown())
+	if err != nil {
+		return err
 	}
 	return b.checkTargets()
 }
@@ -94,15 +92,10 @@ func runBenchmarks() error {
 // selectGroups returns the groups in the comma-separated list only. If the list is empty, it
 // returns all groups that are not opt-in.
 func selectGroups(names string) ([]group, error) {
-	var selected []group
 	if names == "" {
-		for _, g := range groups {
-			if !g.optIn {
-				selected = append(selected, g)
-			}
-		}
-		return selected, nil
+		return defaultGroups(), nil
 	}
+	var selected []group
 	for name := range strings.SplitSeq(names, ",") {
 		found := false
 		for _, g := range groups {
@@ -112,7 +105,7 @@ func selectGroups(names string) ([]group, error) {
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("no group is called %q: they are %s", name, groupNames())
+			return nil, fmt.Errorf("no group is called %q: they are %s", name, groupNames(groups))
 		}
 	}
 	return selected, nil

@@ -5,6 +5,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,8 +14,8 @@ import (
 )
 
 // writeResults writes bench/results.json and bench/RESULTS.md.
-func (b *bench) writeResults(markdown string) error {
-	results := map[string]any{"notes": b.notes, "machine": b.machine, "scale_machine": b.scaleMachine}
+func (b *bench) writeResults() error {
+	results := map[string]any{"notes": b.notes, "runs": b.runs}
 	for name, value := range b.metrics {
 		results[name] = value
 	}
@@ -26,23 +27,14 @@ func (b *bench) writeResults(markdown string) error {
 	if err := os.WriteFile(filepath.Join(dir, "results.json"), append(data, '\n'), 0o644); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(markdown), 0o644)
+	return os.WriteFile(filepath.Join(dir, "RESULTS.md"), []byte(b.renderMarkdown()), 0o644)
 }
 
-// loadPreviousResults loads the metrics and notes from results.json. It also records
-// the groups whose results are carried over.
-func (b *bench) loadPreviousResults(measuredGroups []group) error {
+// loadPreviousResults loads the metrics, notes and runs from results.json.
+func (b *bench) loadPreviousResults() error {
 	data, err := os.ReadFile(filepath.Join(b.tools.Module, "bench", "results.json"))
 	if err != nil {
 		return err
-	}
-	for _, g := range groups {
-		if !g.optIn && !slices.ContainsFunc(measuredGroups, func(m group) bool { return m.name == g.name }) {
-			b.reusedGroups = append(b.reusedGroups, g.name)
-		}
-	}
-	if !slices.ContainsFunc(measuredGroups, func(g group) bool { return !g.optIn }) {
-		b.reusedGroups = nil // the first lines of RESULTS.md already name both runs
 	}
 	var results map[string]any
 	if err := json.Unmarshal(data, &results); err != nil {
@@ -55,18 +47,15 @@ func (b *bench) loadPreviousResults(measuredGroups []group) error {
 			}
 		}
 	}
-	b.machine, _ = results["machine"].(string)
-	b.scaleMachine, _ = results["scale_machine"].(string)
-	var previous struct{ Notes []string }
+	var previous struct {
+		Notes []string
+		Runs  map[string]string
+	}
 	if err := json.Unmarshal(data, &previous); err != nil {
 		return err
 	}
-	for _, note := range previous.Notes {
-		name, _, _ := strings.Cut(note, ": ")
-		if !slices.ContainsFunc(measuredGroups, func(g group) bool { return g.name == name }) {
-			b.notes = append(b.notes, note)
-		}
-	}
+	b.notes = previous.Notes
+	maps.Copy(b.runs, previous.Runs)
 	return nil
 }
 
@@ -114,25 +103,49 @@ func (b *bench) writeSizingTable(out *strings.Builder) {
 func (b *bench) renderMarkdown() string {
 	var out strings.Builder
 	out.WriteString("# Measurements\n\n")
-	if b.machine != "" {
-		out.WriteString("- `make bench`: " + b.machine)
-	}
-	if b.scaleMachine != "" {
-		out.WriteString("- `make bench-scale`, for the runs with 10,000 or more hosts: " + b.scaleMachine)
-	}
+	b.writeRuns(&out)
 	out.WriteString("\n`make bench-short` repeats a part of the measurements in minutes. " +
 		"Unless a section says otherwise, a run measures the two sides of a ratio alternately, and reports the median of those pairs. Times and sizes will differ on another machine, so compare them only within one run. [results.json](results.json) has the raw observations.\n")
 	if b.short {
 		out.WriteString("\nThis was a short run: fewer groups, pairs and hosts. Its ratios vary more than those of a full run.\n")
-	}
-	if len(b.reusedGroups) > 0 {
-		fmt.Fprintf(&out, "\nThe figures of these groups, which `make bench ONLY=` names, are from earlier runs and may be older than that date: %s.\n", strings.Join(b.reusedGroups, ", "))
 	}
 	b.writeSizingTable(&out)
 	for _, s := range sections {
 		b.writeTable(&out, s)
 	}
 	return out.String()
+}
+
+// writeRuns lists the runs that the figures are from, each with the command that repeats it.
+func (b *bench) writeRuns(out *strings.Builder) {
+	var runs []string
+	measuredIn := map[string][]group{}
+	for _, g := range groups {
+		run, measured := b.runs[g.name]
+		if !measured {
+			continue
+		}
+		if !slices.Contains(runs, run) {
+			runs = append(runs, run)
+		}
+		measuredIn[run] = append(measuredIn[run], g)
+	}
+	for _, run := range runs {
+		fmt.Fprintf(out, "- `%s`: %s.\n", commandFor(measuredIn[run]), run)
+	}
+}
+
+// commandFor returns the make command that measures these groups.
+func commandFor(measured []group) string {
+	names := groupNames(measured)
+	switch names {
+	case groupNames(defaultGroups()):
+		return "make bench"
+	case groupNames(scaleGroups()):
+		return "make bench-scale"
+	default:
+		return "make bench ONLY=" + strings.ReplaceAll(names, " ", "")
+	}
 }
 
 func (b *bench) writeTable(out *strings.Builder, s section) {
