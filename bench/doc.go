@@ -8,5 +8,5 @@
 // load has the shared client and timing code, and proof creates the input for verification.
 //
 // Every ratio is the median over pairs that were measured alternately in one run. Absolute values
-// apply only to the machine that RESULTS.md names.
+// apply only to the machine that RESULTS.md names for their run.
 package main

@@ -116,7 +116,7 @@ func (b *bench) renderMarkdown() string {
 	return out.String()
 }
 
-// writeRuns lists the runs that the figures are from, each with the command that repeats it.
+// writeRuns lists each run that measured some of the metrics, with the command that repeats it.
 func (b *bench) writeRuns(out *strings.Builder) {
 	var runs []string
 	measuredIn := map[string][]group{}
