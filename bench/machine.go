@@ -40,12 +40,21 @@ func cpuModel() string {
 	if err != nil {
 		return runtime.GOARCH
 	}
-	for line := range strings.Lines(string(info)) {
-		if name, ok := strings.CutPrefix(line, "model name"); ok {
-			return strings.TrimSpace(strings.TrimLeft(name, "\t :"))
-		}
+	return describeCPU(string(info))
+}
+
+// describeCPU names the processor in the text of /proc/cpuinfo. It adds the family and the model,
+// because hypervisors give several generations one name.
+func describeCPU(info string) string {
+	fields := map[string]string{}
+	for line := range strings.Lines(info) {
+		key, value, _ := strings.Cut(line, ":")
+		fields[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
-	return runtime.GOARCH
+	if fields["model name"] == "" {
+		return runtime.GOARCH
+	}
+	return fmt.Sprintf("%s (family %s, model %s)", fields["model name"], fields["cpu family"], fields["model"])
 }
 
 func kernelRelease() string {
