@@ -257,7 +257,7 @@ var defaultSections = []section{
 			{"agent_own_over_bare_parts", atMost(2.3, `the agent's own work ÷ its bare parts (one quote; key, CSR and chain check per certificate; the same files written and fsynced, in the state directory and in the services' directory), key = "file"`)},
 			{"agent_private_mib", atMost(10, "MiB of private memory (RssAnon + VmSwap), default settings")},
 			{"agent_resident_mib", atMost(28.7, "MiB of resident memory (VmRSS, which includes the mapped binary), default settings")},
-			{"agent_binary_mib", atMost(22.5, "MiB of omen-agent, static")},
+			{"agent_binary_mib", atMost(22.5, "MiB of omen-agent, static")}, // also maxAgentSize in tools/package
 		},
 	},
 	{
