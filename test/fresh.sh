@@ -18,7 +18,7 @@ if ! commit=$(git rev-parse --verify HEAD); then
 fi
 targets=("$@")
 if ((${#targets[@]} == 0)); then
-	in_readme=$(grep -oP '^make \K[a-z-]+' README.md)
+	in_readme=$(grep -oP '^make \K[a-z-]+' README.md | sort -u)
 	mapfile -t targets <<<"$in_readme"
 	targets+=(quick)
 fi
