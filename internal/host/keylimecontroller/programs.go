@@ -27,6 +27,9 @@ const (
 	// controls both, so it can cause only maxFollowUpsPerHour additional polls.
 	answerWindow        = 5 * time.Minute
 	maxFollowUpsPerHour = 90
+
+	// jobsPerFollowUp is about the number of jobs that two cores finish between two follow-up polls.
+	jobsPerFollowUp = 50
 )
 
 // programsTracker holds what the controller remembers about the hosts with attest_programs. None of it has
@@ -68,6 +71,17 @@ func (t *programsTracker) start(ctx context.Context, run func(context.Context)) 
 func (t *programsTracker) close() {
 	t.cancel()
 	t.batches.Wait()
+}
+
+// hasBacklog reports whether the unfinished jobs will probably outlast a follow-up poll's usual delay.
+func (t *programsTracker) hasBacklog() bool {
+	unfinished := 0
+	for _, progress := range t.hosts {
+		if progress.isRunning() {
+			unfinished++
+		}
+	}
+	return unfinished > jobsPerFollowUp
 }
 
 // hostProgress is the state of one host's policy. Only polls use it.

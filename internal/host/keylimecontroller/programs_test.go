@@ -595,6 +595,30 @@ func TestWaitingHostGetsLimitedFollowUps(t *testing.T) {
 	f.controller.programs.batches.Wait()
 }
 
+func TestFollowUpPollsYieldToBacklogOfJobs(t *testing.T) {
+	for name, test := range map[string]struct {
+		unfinished         int
+		pollDuration, want time.Duration
+	}{
+		"few jobs":    {jobsPerFollowUp, 2 * time.Second, followUpDelay},
+		"quick polls": {jobsPerFollowUp + 1, 100 * time.Millisecond, followUpDelay},
+		"slow polls":  {jobsPerFollowUp + 1, 2 * time.Second, 18 * time.Second},
+	} {
+		c := &Controller{programs: newProgramsTracker()}
+		t.Cleanup(c.programs.close)
+		finished := new(policyJob)
+		finished.result.Store(new(jobResult))
+		c.programs.hosts["finished"] = &hostProgress{job: finished}
+		c.programs.hosts["idle"] = &hostProgress{}
+		for i := range test.unfinished {
+			c.programs.hosts[fmt.Sprint("web", i)] = &hostProgress{job: new(policyJob)}
+		}
+		if got := c.delayOfFollowUp(test.pollDuration); got != test.want {
+			t.Errorf("%s: the follow-up comes after %v, want %v", name, got, test.want)
+		}
+	}
+}
+
 func TestSlowHostDelaysNeitherPollsNorOtherHosts(t *testing.T) {
 	f := newCheckedFleet(t)
 	f.turnOn("db", f.addHost("db"))
