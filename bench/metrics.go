@@ -296,7 +296,7 @@ var defaultSections = []section{
 		"The same fleet of 1,000 pull agents, with attest_programs. Each host has 400 packages and 4,000 digests. The verifier requests no quotes.\n\n" +
 			"The quiet requests are those of omen-agent on the tenant's host, in 30 polls after a restart. " +
 			"An update starts in the poll that sees the hosts' new lists, and ends with the last store. The new package is already in the cache, and omen-agent goes on polling. " +
-			"It is compared with storing policies of the same size, four at a time.\n\n" +
+			"It is compared with storing policies of the same size, four at a time, in one run before the update and one after it.\n\n" +
 			"The last four rows use the real apt and signed local repositories, without OpenBao or Keylime.",
 		append([]namedMetric{
 			{"programs_quiet_requests_over_plain", atMost(1.1, "requests to OpenBao and the verifier in a quiet fleet, with the setting ÷ without")},

@@ -33,6 +33,9 @@ const (
 	quietPolls = 30
 	// concurrentStores is the number of policies that the controller builds at once.
 	concurrentStores = 4
+	// storesPerConnection spreads the stores over the verifier's workers. A connection stays with the worker that
+	// has accepted it, so one worker may get them all. An idle worker is the first to accept a new one.
+	storesPerConnection = 10
 )
 
 //go:embed repository.sh
@@ -223,13 +226,18 @@ func firstUnanswered(hosts []keylimestate.Host) *keylimestate.Host {
 }
 
 // updateOverStore lets some hosts name a new version of a package. It returns the time in which the controller
-// updates their policies, divided by the time in which the verifier stores those policies.
+// updates their policies, divided by the time in which the verifier stores those policies. The latter is the mean
+// of one run before the update and one after it, which evens out a drift in the machine's speed.
 func (f *fleet) updateOverStore(ctx context.Context, count int, version string) (float64, error) {
 	state, err := f.readState(ctx)
 	if err != nil {
 		return 0, err
 	}
 	hosts := state.Hosts[:count]
+	before, err := f.timeStores(ctx, hosts)
+	if err != nil {
+		return 0, err
+	}
 	if err := f.sendLists(ctx, hosts, listWithVersion(version)); err != nil {
 		return 0, err
 	}
@@ -237,11 +245,13 @@ func (f *fleet) updateOverStore(ctx context.Context, count int, version string) 
 	if err != nil {
 		return 0, err
 	}
-	store, err := f.timeStores(ctx, hosts)
+	after, err := f.timeStores(ctx, hosts)
 	if err != nil {
 		return 0, err
 	}
-	fmt.Fprintf(os.Stderr, "bench: seconds for %d policies: %.2f to update, %.2f to store\n", count, update.Seconds(), store.Seconds())
+	fmt.Fprintf(os.Stderr, "bench: seconds for %d policies: %.2f to store, %.2f to update, %.2f to store\n",
+		count, before.Seconds(), update.Seconds(), after.Seconds())
+	store := (before + after) / 2
 	return update.Seconds() / store.Seconds(), nil
 }
 
@@ -293,8 +303,11 @@ func (f *fleet) timeStores(ctx context.Context, hosts []keylimestate.Host) (time
 	var group errgroup.Group
 	group.SetLimit(concurrentStores)
 	start := time.Now()
-	for _, h := range hosts {
+	for i, h := range hosts {
 		group.Go(func() error {
+			if i%storesPerConnection == 0 {
+				defer session.Close()
+			}
 			return session.StorePolicy(ctx, keylimestate.HostPolicyName(h.ProvenTPMID), policy, true)
 		})
 	}
