@@ -33,9 +33,9 @@ const (
 	quietPolls = 30
 	// concurrentStores is the number of policies that the controller builds at once.
 	concurrentStores = 4
-	// storesPerConnection spreads the stores over the verifier's workers. A connection stays with the worker that
-	// has accepted it, so one worker may get them all. An idle worker is the first to accept a new one.
-	storesPerConnection = 10
+	// storesPerReconnect is how often timeStores closes its idle connections. A connection stays with the verifier's
+	// worker that has accepted it, so one worker may have them all. A new connection usually goes to an idle worker.
+	storesPerReconnect = 10
 )
 
 //go:embed repository.sh
@@ -305,7 +305,7 @@ func (f *fleet) timeStores(ctx context.Context, hosts []keylimestate.Host) (time
 	start := time.Now()
 	for i, h := range hosts {
 		group.Go(func() error {
-			if i%storesPerConnection == 0 {
+			if i%storesPerReconnect == 0 {
 				defer session.Close()
 			}
 			return session.StorePolicy(ctx, keylimestate.HostPolicyName(h.ProvenTPMID), policy, true)
