@@ -8,9 +8,8 @@ import (
 	"encoding/json/v2"
 	"fmt"
 	"path/filepath"
-	"regexp"
-	"strings"
 
+	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -31,7 +30,8 @@ const (
 	Profile = "/etc/profile.d/openbao.sh"
 
 	agentStateFile = "/var/lib/omen-agent/state/status.json"
-	maxFileSize    = 64 << 20
+	maxFileSize    = 64 << 20 // the archive leaves out a larger file, unless it is a database
+	maxTextSize    = 1 << 20  // of a file that the job only searches
 )
 
 // A collector adds a machine's files to an archive.
@@ -41,10 +41,11 @@ type collector struct {
 	caFile   string
 	files    *tar.Writer
 	added    map[string]bool
+	part     string // names the part that is being saved
 	failures []error
 }
 
-// collect continues after a part has failed, and records the failure.
+// collect continues after a file or a part has failed, and records the failure.
 func (c *collector) collect(ctx context.Context, files *tar.Writer) {
 	c.files = files
 	c.added = map[string]bool{}
@@ -59,10 +60,21 @@ func (c *collector) collect(ctx context.Context, files *tar.Writer) {
 }
 
 func (c *collector) savePart(name string, save func() error) {
-	if err := save(); err != nil {
-		c.manifest.Failed = append(c.manifest.Failed, name)
-		c.failures = append(c.failures, fmt.Errorf("save %s: %w", name, err))
+	c.part = name
+	c.fail(save())
+}
+
+// fail records that the current part is incomplete. It does nothing if err is nil.
+func (c *collector) fail(err error) {
+	if err != nil {
+		c.manifest.Failed = lists.Union(c.manifest.Failed, c.part)
+		c.failures = append(c.failures, fmt.Errorf("save %s: %w", c.part, err))
 	}
+}
+
+// leaveOut lists something that the archive lacks on purpose.
+func (c *collector) leaveOut(description string) {
+	c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, description)
 }
 
 func (c *collector) findHost() error {
@@ -80,71 +92,47 @@ func (c *collector) findHost() error {
 	return nil
 }
 
-// programPattern matches the lines of a job's environment file that name one of the site's programs.
-var programPattern = regexp.MustCompile(`(?m)^\s*OMEN_(?:ALERT|BACKUP_COPY)\s*=\s*["']?(/[^"'\r\n]*)`)
-
 func (c *collector) addJobs() error {
 	// A restored machine gets new keys, because the lost machine's may be in other hands.
 	isKey := func(name string) bool { return name == settingsFile || name == signingKeyFile }
-	if err := c.addTree(MachineFiles, ConfigDir, isKey); err != nil {
-		return err
-	}
-	for _, job := range []string{"backup", "status"} {
-		if err := c.addUnits("omen-"+job+".service", "omen-"+job+".timer"); err != nil {
-			return err
-		}
-		environment, err := safefs.ReadFile(c.Path(ConfigDir+"/"+job+".env"), maxFileSize)
-		if safefs.IgnoreNotExist(err) != nil {
-			return err
-		}
-		for _, match := range programPattern.FindAllSubmatch(environment, -1) {
-			if err := c.addTree(SitePrograms, strings.TrimSpace(string(match[1])), nil); err != nil {
-				return err
-			}
-		}
-	}
-	return c.addTree(MachineFiles, Profile, nil)
-}
-
-// addUnits adds the site's own copies of systemd units, and their drop-ins.
-func (c *collector) addUnits(units ...string) error {
-	for _, unit := range units {
-		for _, name := range []string{unit, unit + ".d"} {
-			if err := c.addTree(MachineFiles, "/etc/systemd/system/"+name, nil); err != nil {
-				return err
+	c.addTree(MachineFiles, ConfigDir, isKey)
+	c.addTree(MachineFiles, Profile, nil)
+	c.addUnits("omen-backup.service", "omen-backup.timer", "omen-status.service", "omen-status.timer")
+	for _, file := range []string{BackupEnvironment, StatusEnvironment} {
+		variables, err := c.ReadEnvironment(file)
+		c.fail(err)
+		for _, program := range []string{variables["OMEN_ALERT"], variables["OMEN_BACKUP_COPY"]} {
+			if filepath.IsAbs(program) {
+				c.addTree(SitePrograms, program, nil)
 			}
 		}
 	}
 	return nil
 }
 
+// addUnits adds the site's own copies of systemd units, and their drop-ins.
+func (c *collector) addUnits(units ...string) {
+	for _, unit := range units {
+		c.addTree(MachineFiles, "/etc/systemd/system/"+unit, nil)
+		c.addTree(MachineFiles, "/etc/systemd/system/"+unit+".d", nil)
+	}
+}
+
 func (c *collector) addOpenBao() error {
-	if err := c.addTree(MachineFiles, filepath.Dir(ServerConfigFile), nil); err != nil {
-		return err
-	}
-	if err := c.addUnits("openbao.service", "omen-audit-log.service", "omen-audit-log.timer"); err != nil {
-		return err
-	}
-	if err := c.addTree(MachineFiles, "/etc/logrotate.d/openbao", nil); err != nil {
-		return err
-	}
-	text, err := safefs.ReadFile(c.Path(ServerConfigFile), maxFileSize)
+	c.addTree(MachineFiles, filepath.Dir(ServerConfigFile), nil)
+	c.addUnits("openbao.service", "omen-audit-log.service", "omen-audit-log.timer")
+	c.addTree(MachineFiles, "/etc/logrotate.d/openbao", nil)
+	config, err := c.ReadServerConfig()
 	if err != nil {
 		return err
 	}
-	config, err := ParseServerConfig(text)
-	if err != nil {
-		return err
-	}
-	c.manifest.OpenBao.AuditDirs = config.AuditDirs
+	c.manifest.OpenBao.AuditDirs = config.AuditDirs()
 	names := config.TLSFiles
 	if c.caFile != "" {
 		names = append(names, c.caFile)
 	}
 	for _, name := range names {
-		if err := c.addFile(MachineFiles, name, c.Path(name)); err != nil {
-			return err
-		}
+		c.fail(c.addFile(MachineFiles, name))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/must"
@@ -44,5 +45,29 @@ func collectFiles(t *testing.T, m Machine, manifest *Manifest) (saved files, err
 		if header.Typeflag == tar.TypeReg {
 			saved[header.Name] = string(must.Get(io.ReadAll(entries))(t))
 		}
+	}
+}
+
+func TestLargeFileIsLeftOutAndCostsNothingElse(t *testing.T) {
+	const config = `listener "tcp" { tls_cert_file = "/opt/openbao/tls/tls.crt" }`
+	for _, large := range []string{"/etc/openbao/a-plugin", ConfigDir + "/a-log", packageCacheDir + "/packages/a-record"} {
+		m := newMachine(t, files{large: "", ServerConfigFile: config, "/opt/openbao/tls/tls.crt": "certificate", StatusEnvironment: "A=1", packageCacheDir + "/packages/b": "b"})
+		must.OK(t, os.Truncate(m.Path(large), maxFileSize+1))
+		manifest := &Manifest{OpenBao: new(OpenBaoPart)}
+		saved := must.Get(collectFiles(t, m, manifest))(t)
+		if len(saved) != 4 || !slices.Contains(manifest.LeftOut, large+", which is larger than 64 MiB") {
+			t.Errorf("%s: saved %q, and left out %q", large, saved, manifest.LeftOut)
+		}
+	}
+}
+
+func TestUnreadableFileCostsNoOtherFile(t *testing.T) {
+	const config = `listener "tcp" { tls_cert_file = "/missing.crt", tls_client_ca_file = "/clients.crt" }`
+	m := newMachine(t, files{ServerConfigFile: config, "/clients.crt": "clients"})
+	must.OK(t, os.Symlink("a-loop", m.Path("/etc/openbao/a-loop")))
+	manifest := &Manifest{OpenBao: new(OpenBaoPart)}
+	saved, err := collectFiles(t, m, manifest)
+	if err == nil || len(saved) != 2 || !slices.Equal(manifest.Failed, []string{"OpenBao's configuration"}) {
+		t.Errorf("got %v, the files %q, and the failed parts %q", err, saved, manifest.Failed)
 	}
 }

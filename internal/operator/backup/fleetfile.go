@@ -72,9 +72,10 @@ func (c *collector) addFleetFiles() error {
 		return err
 	}
 	if len(files) == 0 && c.manifest.OpenBao != nil {
-		c.manifest.LeftOut = append(c.manifest.LeftOut, `the fleet file, because root has not run "omen apply" on this machine since the backup was set up`)
+		c.leaveOut(`the fleet file, because root has not run "omen apply" on this machine since the backup was set up`)
 	}
-	return c.addTree(MachineFiles, appliedFleetsFile, nil)
+	c.addTree(MachineFiles, appliedFleetsFile, nil)
+	return nil
 }
 
 // readOptional returns nil for a file that does not exist.

@@ -75,20 +75,17 @@ var imageTagPattern = regexp.MustCompile(`(?m)^Image=\S+:([A-Za-z0-9_][A-Za-z0-9
 func (c *collector) addKeylimeSettings(servers []keylimeServer) error {
 	for _, server := range servers {
 		quadlet, err := readOptional(c.Path(quadletOf(server.Profile)))
-		if err != nil {
-			return err
-		}
+		c.fail(err)
 		if match := imageTagPattern.FindSubmatch(quadlet); match != nil {
 			c.manifest.Keylime.Tag = string(match[1])
 		}
-		if err := c.addTree(KeylimeSettings, quadletOf(server.Profile), nil); err != nil {
-			return err
-		}
+		c.addTree(KeylimeSettings, quadletOf(server.Profile), nil)
 	}
 	// The Keylime agent's settings and the certificates belong to the machine's old TPM.
-	return c.addTree(KeylimeSettings, "/etc/keylime", func(name string) bool {
+	c.addTree(KeylimeSettings, "/etc/keylime", func(name string) bool {
 		return name == keylime.CertsDir || strings.HasPrefix(path.Base(name), "agent.conf")
 	})
+	return nil
 }
 
 const missingDatabaseHint = "if the server keeps its data elsewhere, as in a container of your own, " + keylimeDataDir + " must be a symlink to that directory. " +
@@ -100,23 +97,25 @@ func (c *collector) addKeylimeData(ctx context.Context, servers []keylimeServer)
 		return err
 	}
 	for _, server := range servers {
-		name, file, err := c.findDatabase(server, dir)
-		if err != nil {
-			return err
-		}
-		if file == "" {
-			c.manifest.LeftOut = append(c.manifest.LeftOut, "the "+server.Component+"'s database, which is on a database server")
-			continue
-		}
-		if !exists(file) {
-			return errhint.Errorf(missingDatabaseHint, "the %s's database %s does not exist", server.Component, file)
-		}
-		if err := c.addDatabase(ctx, name, file); err != nil {
-			return err
-		}
+		c.fail(c.addServerDatabase(ctx, server, dir))
 	}
 	isOutsideStore := func(name string) bool { return !strings.HasPrefix(name+"/", "/"+certStore+"/") }
 	return untrustedTree{collector: c, group: KeylimeData, title: "Keylime's " + certStore, skip: isOutsideStore}.add("/", dir)
+}
+
+func (c *collector) addServerDatabase(ctx context.Context, server keylimeServer, dataDir string) error {
+	name, file, err := c.findDatabase(server, dataDir)
+	if err != nil {
+		return err
+	}
+	if file == "" {
+		c.leaveOut("the " + server.Component + "'s database, which is on a database server")
+		return nil
+	}
+	if !exists(file) {
+		return errhint.Errorf(missingDatabaseHint, "the %s's database %s does not exist", server.Component, file)
+	}
+	return c.addDatabase(ctx, name, file)
 }
 
 // findDatabase returns the name of a server's database in [KeylimeData], and its file. The file is "" for a

@@ -28,24 +28,16 @@ const checksumsDir = "/var/lib/omen-checksums"
 
 // addPackageFiles adds what attest_programs needs, and Omen cannot download again.
 func (c *collector) addPackageFiles() error {
-	if err := c.addTree(MachineFiles, checksumsDir, nil); err != nil {
-		return err
-	}
-	if err := c.addSources(MachineFiles, PackageSourcesDir); err != nil {
-		return err
-	}
+	c.addTree(MachineFiles, checksumsDir, nil)
+	c.addSources(MachineFiles, PackageSourcesDir)
 	if !exists(c.Path(packageCacheDir)) { // no host has named a package to this machine
 		return nil
 	}
 	for _, name := range []string{"/etc/apt/sources.list", "/etc/apt/sources.list.d"} {
-		if err := c.addSources(AptSources, name); err != nil {
-			return err
-		}
+		c.addSources(AptSources, name)
 	}
 	for _, name := range []string{"/etc/apt/trusted.gpg", "/etc/apt/trusted.gpg.d", "/etc/apt/auth.conf", "/etc/apt/auth.conf.d"} {
-		if err := c.addTree(SitePrograms, name, nil); err != nil {
-			return err
-		}
+		c.addTree(SitePrograms, name, nil)
 	}
 	return c.addPackageRecords()
 }
@@ -54,10 +46,8 @@ func (c *collector) addPackageFiles() error {
 var signedByPattern = regexp.MustCompile(`(?im)^signed-by:(.*(?:\n[ \t].*)*)|^[^#\n]*signed-by\+?=([^\s\]]+)`)
 
 // addSources adds a file of apt sources, or a directory of such files, and the keys that they name.
-func (c *collector) addSources(group Group, name string) error {
-	if err := c.addTree(group, name, nil); err != nil {
-		return err
-	}
+func (c *collector) addSources(group Group, name string) {
+	c.addTree(group, name, nil)
 	text := strings.Join(c.readLines(name, name+"/*"), "\n")
 	isSeparator := func(r rune) bool { return strings.ContainsRune(" \t\r\n\",", r) }
 	for _, match := range signedByPattern.FindAllStringSubmatch(text, -1) {
@@ -67,12 +57,9 @@ func (c *collector) addSources(group Group, name string) error {
 			if !isFile { // a fingerprint, or a part of an inline key
 				continue
 			}
-			if err := c.addFile(SitePrograms, key, c.Path(key)); err != nil {
-				return err
-			}
+			c.fail(c.addFile(SitePrograms, key))
 		}
 	}
-	return nil
 }
 
 // addPackageRecords adds the digests of each package, which may have left its archive. It follows no symlink
@@ -97,8 +84,13 @@ func (c *collector) addPackageRecords() error {
 		if strings.HasPrefix(name, ".") || errors.Is(err, fs.ErrNotExist) { // a temporary file, or a record that has just expired
 			continue
 		}
+		if errors.Is(err, safefs.ErrTooLarge) {
+			c.leaveOutLargeFile(path.Join(packageCacheDir, packageRecords, name))
+			continue
+		}
 		if err != nil {
-			return err
+			c.fail(err)
+			continue
 		}
 		// The record gets root as its owner. systemd hands the directory to the unit's user at its next start.
 		header := &tar.Header{Name: string(MachineFiles) + path.Join(packageCacheDir, packageRecords, name), Mode: 0o644, ModTime: c.manifest.Time}

@@ -40,7 +40,7 @@ func TestParseServerConfig(t *testing.T) {
 	want := ServerConfig{
 		APIAddress: "https://bao:8200", ClusterAddress: "https://bao:8201", DataDir: "/data", NodeID: "one",
 		Listener: Listener{Address: "[::]:8200", CertificateFile: "/tls.crt"},
-		TLSFiles: []string{"/tls.crt", "/tls.key"}, AuditDirs: []string{"/var/log/bao"},
+		TLSFiles: []string{"/tls.crt", "/tls.key"}, AuditLogs: []string{"/var/log/bao/audit.log"},
 	}
 	for _, text := range []string{hclConfig, strings.ReplaceAll(hclConfig, "\n", "\r\n")} {
 		if diff := cmp.Diff(want, must.Get(ParseServerConfig([]byte(text)))(t)); diff != "" {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/hcl"
 	"github.com/hashicorp/hcl/hcl/ast"
+
+	"funlab.casa/omen/internal/util/safefs"
 )
 
 // ServerConfigFile is the file that OpenBao's packaged unit reads.
@@ -20,7 +22,15 @@ type ServerConfig struct {
 	NodeID                     string
 	Listener                   Listener // the first listener with a certificate
 	TLSFiles                   []string
-	AuditDirs                  []string
+	AuditLogs                  []string // the files of the audit devices
+}
+
+// AuditDirs returns the directories of the audit logs.
+func (c ServerConfig) AuditDirs() (dirs []string) {
+	for _, log := range c.AuditLogs {
+		dirs = append(dirs, filepath.Dir(log))
+	}
+	return dirs
 }
 
 // A Listener is one of OpenBao's TCP listeners.
@@ -38,6 +48,15 @@ func (m Machine) hasOpenBao() bool {
 		return true
 	}
 	return config.DataDir != "" && exists(m.Path(config.DataDir+"/raft"))
+}
+
+// ReadServerConfig reads the machine's [ServerConfigFile].
+func (m Machine) ReadServerConfig() (ServerConfig, error) {
+	text, err := safefs.ReadFile(m.Path(ServerConfigFile), maxTextSize)
+	if err != nil {
+		return ServerConfig{}, fmt.Errorf("read OpenBao's configuration: %w", err)
+	}
+	return ParseServerConfig(text)
 }
 
 // ParseServerConfig parses the content of [ServerConfigFile].
@@ -65,7 +84,7 @@ func ParseServerConfig(text []byte) (config ServerConfig, err error) {
 	for _, device := range blocks(file.Node, "audit", "file") {
 		for _, options := range blocks(device, "options") {
 			if path := setting(options, "file_path"); filepath.IsAbs(path) { // "stdout" is valid too
-				config.AuditDirs = append(config.AuditDirs, filepath.Dir(path))
+				config.AuditLogs = append(config.AuditLogs, path)
 			}
 		}
 	}

@@ -23,7 +23,7 @@ func isSSHKey(path string, content []byte) bool {
 	if !bytes.Contains(content, []byte("PRIVATE KEY")) {
 		return false
 	}
-	public, _ := safefs.ReadFile(path+".pub", maxFileSize) // most files have none
+	public, _ := safefs.ReadFile(path+".pub", maxTextSize) // most files have none
 	hasPublicHalf := bytes.HasPrefix(public, []byte("ssh-")) || bytes.HasPrefix(public, []byte("ecdsa-sha2-"))
 	return hasPublicHalf || strings.HasPrefix(filepath.Base(path), "id_")
 }
@@ -59,7 +59,7 @@ func (m Machine) readLines(patterns ...string) (lines []string) {
 	for _, pattern := range patterns {
 		names, _ := filepath.Glob(m.Path(pattern)) // the patterns are valid
 		for _, name := range names {
-			text, _ := safefs.ReadFile(name, maxFileSize) // the job fails when it cannot save that file
+			text, _ := safefs.ReadFile(name, maxTextSize) // the job fails when it cannot save that file
 			lines = slices.AppendSeq(lines, strings.SplitSeq(string(text), "\n"))
 		}
 	}
@@ -70,7 +70,7 @@ func (m Machine) readLines(patterns ...string) (lines []string) {
 func hasCertificate(dir string, key []byte) bool {
 	entries, _ := os.ReadDir(dir) // the result then says that the key was left out
 	return slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
-		certificate, _ := safefs.ReadFile(filepath.Join(dir, entry.Name()), maxFileSize) // likewise
+		certificate, _ := safefs.ReadFile(filepath.Join(dir, entry.Name()), maxTextSize) // likewise
 		_, err := tls.X509KeyPair(certificate, key)
 		return err == nil
 	})

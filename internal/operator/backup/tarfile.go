@@ -11,42 +11,38 @@ import (
 	"path/filepath"
 
 	"funlab.casa/omen/internal/keylime"
-	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
 // addTree adds a file, or a directory with all its files, if it exists. skip may be nil. It saves the content of
 // a symlink to a file, but does not enter a symlink to a directory below name.
-func (c *collector) addTree(group Group, name string, skip func(name string) bool) error {
+func (c *collector) addTree(group Group, name string, skip func(name string) bool) {
 	source := c.Path(name)
 	info, err := os.Stat(source)
 	if err != nil {
-		return safefs.IgnoreNotExist(err)
+		c.fail(safefs.IgnoreNotExist(err))
+		return
 	}
 	if info.Mode().IsRegular() {
-		return c.addFile(group, name, source)
+		c.fail(c.addFile(group, name))
+		return
 	}
 	if !info.IsDir() {
-		return nil
+		return
 	}
 	if group == KeylimeSettings && safefs.CheckRootOwned(source, info) != nil {
-		return untrustedTree{collector: c, group: group, title: name, skip: skip}.add(name, source)
+		c.fail(untrustedTree{collector: c, group: group, title: name, skip: skip}.add(name, source))
+		return
 	}
 	entries, err := os.ReadDir(source)
-	if err != nil {
-		return err
-	}
+	c.fail(err)
 	for _, entry := range entries {
 		child := path.Join(name, entry.Name())
 		isSkipped := skip != nil && skip(child)
-		if isSkipped || isSymlinkToDirectory(entry, c.Path(child)) {
-			continue
-		}
-		if err := c.addTree(group, child, skip); err != nil {
-			return err
+		if !isSkipped && !isSymlinkToDirectory(entry, c.Path(child)) {
+			c.addTree(group, child, skip)
 		}
 	}
-	return nil
 }
 
 func isSymlinkToDirectory(entry fs.DirEntry, path string) bool {
@@ -54,20 +50,29 @@ func isSymlinkToDirectory(entry fs.DirEntry, path string) bool {
 	return entry.Type() == fs.ModeSymlink && err == nil && info.IsDir()
 }
 
-// addFile adds the file at source under name.
-func (c *collector) addFile(group Group, name, source string) error {
+// addFile adds one of the machine's files, which must exist.
+func (c *collector) addFile(group Group, name string) error {
 	if !path.IsAbs(name) {
 		return fmt.Errorf("the path %s is relative", name)
+	}
+	source := c.Path(name)
+	info, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	if info.Size() > maxFileSize {
+		c.leaveOutLargeFile(name)
+		return nil
 	}
 	content, err := safefs.ReadFile(source, maxFileSize)
 	if err != nil {
 		return err
 	}
-	info, err := os.Stat(source)
-	if err != nil {
-		return err
-	}
 	return c.addContent(group, name, source, info, content)
+}
+
+func (c *collector) leaveOutLargeFile(name string) {
+	c.leaveOut(fmt.Sprintf("%s, which is larger than %d MiB", name, maxFileSize>>20))
 }
 
 // addContent adds a file that was read from source, after its directory, unless no backup may have it.
@@ -76,11 +81,11 @@ func (c *collector) addContent(group Group, name, source string, info fs.FileInf
 		return nil
 	}
 	if isSSHKey(source, content) {
-		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which has an SSH key")
+		c.leaveOut(name + ", which has an SSH key")
 		return nil
 	}
 	if c.mayBeSSHKey(name, source, content) {
-		c.manifest.LeftOut = lists.Union(c.manifest.LeftOut, name+", which may be an SSH key, because it has no certificate and no server's configuration names it")
+		c.leaveOut(name + ", which may be an SSH key, because it has no certificate and no server's configuration names it")
 		return nil
 	}
 	dirInfo, err := os.Stat(filepath.Dir(source))

@@ -3,11 +3,11 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"path"
 
-	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -40,9 +40,7 @@ func (t untrustedTree) addDir(name string, dir *safefs.Dir) error {
 		if t.skip != nil && t.skip(child) {
 			continue
 		}
-		if err := t.addChild(child, dir, entry); err != nil {
-			return err
-		}
+		t.fail(t.addChild(child, dir, entry))
 	}
 	return nil
 }
@@ -54,7 +52,7 @@ func (t untrustedTree) addChild(name string, dir *safefs.Dir, entry string) erro
 	}
 	switch info.Kind {
 	case safefs.Symlink:
-		t.manifest.LeftOut = lists.Union(t.manifest.LeftOut, "the symlinks in "+t.title+", which Keylime's servers could have created")
+		t.leaveOut("the symlinks in " + t.title + ", which Keylime's servers could have created")
 	case safefs.Directory:
 		subdir, err := dir.OpenSubdir(entry)
 		if err != nil {
@@ -64,6 +62,10 @@ func (t untrustedTree) addChild(name string, dir *safefs.Dir, entry string) erro
 		return t.addDir(name, subdir)
 	case safefs.RegularFile:
 		content, opened, err := safefs.ReadFileChecked(dir.ProcPath(entry), maxFileSize, func(fs.FileInfo) error { return nil })
+		if errors.Is(err, safefs.ErrTooLarge) {
+			t.leaveOutLargeFile(name)
+			return nil
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}

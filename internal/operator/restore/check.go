@@ -4,7 +4,6 @@ package restore
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -94,7 +93,7 @@ func (r *Restore) checkNoData() error {
 	if err := r.checkEmpty(packagedDataDir); err != nil {
 		return err
 	}
-	config, err := r.readServerConfig()
+	config, err := r.ReadServerConfig()
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -120,12 +119,4 @@ func (r *Restore) checkEmpty(dataDir string) error {
 func hasDataError(path string) error {
 	return errhint.Errorf(`restore on a new machine. For an OpenBao that still runs, see "Go back to a snapshot" in /usr/share/doc/omen/docs/outages.md`,
 		"this machine already has data: %s", path)
-}
-
-func (r *Restore) readServerConfig() (backup.ServerConfig, error) {
-	text, err := safefs.ReadFile(r.Path(backup.ServerConfigFile), 1<<20)
-	if err != nil {
-		return backup.ServerConfig{}, fmt.Errorf("read OpenBao's configuration: %w", err)
-	}
-	return backup.ParseServerConfig(text)
 }

@@ -30,7 +30,7 @@ const listenerHint = "the first listener in " + backup.ServerConfigFile + " must
 	"After you have corrected it and restarted openbao.service, run the same command again"
 
 func (r *Restore) findEndpoint() (Endpoint, error) {
-	config, err := r.readServerConfig()
+	config, err := r.ReadServerConfig()
 	if err != nil {
 		return Endpoint{}, err
 	}

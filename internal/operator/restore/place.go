@@ -40,7 +40,7 @@ func (r *Restore) checkDataDir() error {
 	}
 	config, err := backup.ParseServerConfig(text)
 	if text == nil {
-		config, err = r.readServerConfig()
+		config, err = r.ReadServerConfig()
 	}
 	if err != nil {
 		return err
@@ -104,11 +104,11 @@ func (r *Restore) placeFleetFiles() error {
 
 // placeStorage gives OpenBao the loaded snapshot, and the directories of its audit logs.
 func (r *Restore) placeStorage(ctx context.Context) error {
-	config, err := r.readServerConfig()
+	config, err := r.ReadServerConfig()
 	if err != nil {
 		return err
 	}
-	for _, dir := range append(config.AuditDirs, defaultAuditDir, config.DataDir) {
+	for _, dir := range append(config.AuditDirs(), defaultAuditDir, config.DataDir) {
 		if err := r.createServerDir(r.Path(dir)); err != nil {
 			return err
 		}

@@ -66,8 +66,8 @@ exec setpriv --reuid="$0" --regid="$(id -g "$0")" --clear-groups --no-new-privs 
 // stagingAuditDirs returns the directories that the snapshot's audit devices may need. The manifest is not
 // verified yet, so only the server's private /var/log may get them.
 func (r *Restore) stagingAuditDirs() []string {
-	config, _ := r.readServerConfig() // only a plain snapshot may depend on it, and checkDataDir reports an error
-	dirs := slices.Concat([]string{defaultAuditDir}, r.Backup.Manifest.OpenBao.AuditDirs, config.AuditDirs)
+	config, _ := r.ReadServerConfig() // only a plain snapshot may depend on it, and checkDataDir reports an error
+	dirs := slices.Concat([]string{defaultAuditDir}, r.Backup.Manifest.OpenBao.AuditDirs, config.AuditDirs())
 	return lists.Filter(dirs, func(dir string) bool { return dir == filepath.Clean(dir) && strings.HasPrefix(dir, "/var/log/") })
 }
 
