@@ -3,6 +3,8 @@
 package install
 
 import (
+	"encoding/binary"
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -123,12 +125,46 @@ func TestImmutableDropInLeavesCertificatesUnchanged(t *testing.T) {
 func TestSwitchDelaysLastDirectoryEvent(t *testing.T) {
 	h := newTestHost(t)
 	must.OK(t, h.renew(h.webItem()))
+	lastEvent := watchDirectory(t, h.path("etc/web/omen"))
 	must.OK(t, h.renew(h.webItem()))
-	var certificate, dir unix.Stat_t
+	var certificate unix.Stat_t
 	must.OK(t, unix.Stat(h.path("etc/web/omen/web.crt"), &certificate))
-	must.OK(t, unix.Stat(h.path("etc/web/omen"), &dir))
-	certReplaced, dirChanged := time.Unix(certificate.Ctim.Unix()), time.Unix(dir.Mtim.Unix())
-	if waited := dirChanged.Sub(certReplaced); waited < watcherDelay/2 { // allow for the coarse resolution of file timestamps
+	// A file's timestamp can only be early, and an event's arrival only late, so neither shortens the delay.
+	if waited := lastEvent().Sub(time.Unix(certificate.Ctim.Unix())); waited < watcherDelay {
 		t.Errorf("the directory's last change came %s after the certificate", waited)
+	}
+}
+
+// watchDirectory returns a function that ends the watch, and returns when the directory's last event has arrived.
+func watchDirectory(t *testing.T, dir string) (lastEvent func() time.Time) {
+	fd := must.Get(unix.InotifyInit1(unix.IN_CLOEXEC))(t)
+	t.Cleanup(func() { unix.Close(fd) })
+	watch := must.Get(unix.InotifyAddWatch(fd, dir, unix.IN_CREATE|unix.IN_DELETE|unix.IN_MOVE))(t)
+	result := make(chan time.Time, 1)
+	go func() {
+		var last time.Time
+		defer func() { result <- last }()
+		buffer := make([]byte, 64<<10)
+		for {
+			length, err := unix.Read(fd, buffer)
+			if errors.Is(err, unix.EINTR) {
+				continue
+			}
+			if err != nil {
+				return
+			}
+			for events := buffer[:length]; len(events) > 0; {
+				mask, nameLength := binary.NativeEndian.Uint32(events[4:]), binary.NativeEndian.Uint32(events[12:])
+				if mask&unix.IN_IGNORED != 0 { // the watch has ended
+					return
+				}
+				last = time.Now()
+				events = events[unix.SizeofInotifyEvent+nameLength:]
+			}
+		}
+	}()
+	return func() time.Time {
+		must.Get(unix.InotifyRmWatch(fd, uint32(watch)))(t)
+		return <-result
 	}
 }
