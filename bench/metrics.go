@@ -308,6 +308,8 @@ var defaultSections = []section{
 	{
 		"Backups and restores",
 		"One machine with OpenBao and Keylime's two SQLite databases. Each host stands for 30 kB of random data in OpenBao, and 8 kB in each database. " +
+			"It also has a runtime policy in Omen's format, with the 7,800 digests of a Debian server. " +
+			"Each host has one of three states of the base system, four kernels and 20 services, at random. " +
 			"The restore's time leaves out the starts of OpenBao, and both sides wait until OpenBao has loaded the snapshot.",
 		backupMetrics,
 	},

@@ -62,7 +62,7 @@ func (*backupSetupCommand) Run(s *session) error {
 }
 
 type backupRunCommand struct {
-	Copy string `placeholder:"PROGRAM" help:"Run this program for each new file, with the file's path as its argument. The snapshot is last."`
+	Copy string `placeholder:"TARGET" help:"Copy each new file to this scp target, or run this program with the file's path as its argument. The snapshot is last."`
 }
 
 // Help returns the long description for "omen backup run --help".
@@ -75,11 +75,11 @@ one. To save a backup as the nightly job does, run "systemctl start omen-backup.
 // Run saves the backup.
 func (c *backupRunCommand) Run(s *session) (err error) {
 	job := backup.Job{
-		Connect:     func() *openbao.Client { return openbao.Connect(s.ctx) },
-		CAFile:      openbao.CAFileVariable(),
-		CopyProgram: c.Copy,
-		Output:      s.stderr,
-		Now:         time.Now(),
+		Connect: func() *openbao.Client { return openbao.Connect(s.ctx) },
+		CAFile:  openbao.CAFileVariable(),
+		CopyTo:  c.Copy,
+		Output:  s.stderr,
+		Now:     time.Now(),
 	}
 	if job.Machine, err = thisMachine(); err != nil {
 		return err

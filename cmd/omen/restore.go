@@ -59,7 +59,8 @@ func (c *restoreCheckCommand) Run(s *session) error {
 }
 
 func printRestoreFacts(w io.Writer, facts restore.Facts) {
-	termsafe.Fprintf(w, "is_plain=%t\nhas_openbao=%t\nhas_begun=%t\ntag=%s\n", facts.IsPlainSnapshot, facts.HasOpenBao, facts.HasBegun, facts.KeylimeTag)
+	termsafe.Fprintf(w, "is_plain=%t\nhas_openbao=%t\nhas_keylime=%t\nhas_begun=%t\ntag=%s\n",
+		facts.IsPlainSnapshot, facts.HasOpenBao, facts.HasKeylime, facts.HasBegun, facts.KeylimeTag)
 }
 
 type restoreBeginCommand struct {

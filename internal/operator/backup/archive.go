@@ -5,6 +5,7 @@ package backup
 import (
 	"archive/tar"
 	"archive/zip"
+	"cmp"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/hex"
@@ -18,11 +19,19 @@ import (
 
 // The members of an archive.
 const (
-	filesMember     = "files.tar.age"
+	filesMember     = "files.tar.zst.age"
 	manifestMember  = "manifest.json"
 	signatureMember = "manifest.sig"
 
 	maxManifestSize = 1 << 20
+)
+
+// The versions of an archive.
+const (
+	archiveVersion = 2
+	// An archive of uncompressedVersion has uncompressedMember in place of filesMember.
+	uncompressedVersion = 1
+	uncompressedMember  = "files.tar.age"
 )
 
 // A Manifest describes a backup. It is not encrypted, so it holds no secret. Trust it only after
@@ -70,7 +79,7 @@ func writeArchive(w io.Writer, keys *machineKeys, manifest *Manifest, addFiles f
 	if err := encryptFiles(io.MultiWriter(files, digest), keys.recipient, addFiles); err != nil {
 		return err
 	}
-	manifest.Version = formatVersion
+	manifest.Version = archiveVersion
 	manifest.KeyID = keys.KeyID
 	manifest.FilesSHA256 = hex.EncodeToString(digest.Sum(nil))
 	text, err := json.Marshal(manifest)
@@ -100,11 +109,14 @@ func encryptFiles(w io.Writer, recipient age.Recipient, addFiles func(*tar.Write
 	if err != nil {
 		return err
 	}
-	files := tar.NewWriter(encrypted)
-	if err := addFiles(files); err != nil {
+	compressed, err := NewCompressor(encrypted)
+	if err != nil {
 		return err
 	}
-	if err := files.Close(); err != nil {
+	files := tar.NewWriter(compressed)
+	addErr := addFiles(files)
+	// The compressor writes in the background until it is closed, so close it after a failure too.
+	if err := cmp.Or(addErr, files.Close(), compressed.Close()); err != nil {
 		return err
 	}
 	return encrypted.Close()

@@ -20,6 +20,7 @@ type files = map[string]string
 func newMachine(t *testing.T, contents files) Machine {
 	t.Helper()
 	m := Machine{Root: t.TempDir()}
+	must.OK(t, os.MkdirAll(m.Path(copyParentDir), 0o755))
 	for name, content := range contents {
 		must.OK(t, os.MkdirAll(filepath.Dir(m.Path(name)), 0o755))
 		must.OK(t, os.WriteFile(m.Path(name), []byte(content), 0o600))

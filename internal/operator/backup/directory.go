@@ -32,6 +32,8 @@ type savedFile struct {
 	time    time.Time
 }
 
+func (f savedFile) isSnapshot() bool { return f.machine == "" }
+
 // list returns the job's files in a directory, newest first.
 func list(dir string) (files []savedFile, err error) {
 	entries, err := os.ReadDir(dir)
@@ -48,36 +50,39 @@ func list(dir string) (files []savedFile, err error) {
 	return files, err
 }
 
-// prune deletes the machine's files that are older than the retention, except for the newest complete backup.
-func prune(dir, machine string, now time.Time) error {
+// prune deletes the machine's files that are older than the retention. It keeps the newest complete backup, and
+// the newest snapshot, which is all that a machine without keys has.
+func prune(dir, machine string, now time.Time) (deleted int, err error) {
 	files, err := list(dir)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	files = slices.DeleteFunc(files, func(f savedFile) bool { return f.machine != "" && f.machine != machine })
+	files = slices.DeleteFunc(files, func(f savedFile) bool { return !f.isSnapshot() && f.machine != machine })
 	complete := slices.IndexFunc(files, isCompleteArchive)
-	for _, file := range files {
+	newestSnapshot := slices.IndexFunc(files, savedFile.isSnapshot)
+	for i, file := range files {
 		isNewestComplete := complete >= 0 && file.time.Equal(files[complete].time)
-		if isNewestComplete {
+		if isNewestComplete || i == newestSnapshot {
 			continue
 		}
 		info, err := os.Lstat(file.path)
 		if err != nil {
-			return err
+			return deleted, err
 		}
 		if now.Sub(info.ModTime()) <= retention {
 			continue
 		}
 		if err := os.Remove(file.path); err != nil {
-			return err
+			return deleted, err
 		}
+		deleted++
 	}
-	return nil
+	return deleted, nil
 }
 
 // isCompleteArchive reports whether a file is an archive that lacks no part, and whose snapshot exists.
 func isCompleteArchive(file savedFile) bool {
-	if file.machine == "" {
+	if file.isSnapshot() {
 		return false
 	}
 	b, err := openArchive(file.path)

@@ -11,13 +11,14 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
+	"syscall"
 	"time"
 
-	"github.com/gofrs/flock"
-
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/backupstate"
+	"funlab.casa/omen/internal/util/diskspace"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -31,10 +32,10 @@ type Job struct {
 	Dir     string                 // absolute path of the directory for the backups
 	Connect func() *openbao.Client // called only for a snapshot
 	CAFile  string                 // the file that verifies OpenBao's listener; empty for the system's CAs
-	// CopyProgram, if set, runs once for each new file. It gets the file's path.
-	CopyProgram string
-	Output      io.Writer // for the copy program
-	Now         time.Time
+	// CopyTo, if set, is the scp target of each new file, or a program that gets the file's path.
+	CopyTo string
+	Output io.Writer // for scp or that program
+	Now    time.Time
 }
 
 // A Result lists what a job has done.
@@ -46,49 +47,86 @@ type Result struct {
 
 // Run saves and copies a backup, and then deletes old backups. If only the archive fails, in part or whole, Run
 // still saves and copies the rest, and returns an error at the end.
-func (j Job) Run(ctx context.Context) (result Result, err error) {
-	lock := flock.New(j.Dir, flock.SetFlag(os.O_RDONLY))
+func (j Job) Run(ctx context.Context) (Result, error) {
+	lock := newDirLock(j.Dir)
 	if _, err := lock.TryLockContext(ctx, time.Second); err != nil {
-		return result, fmt.Errorf("lock %s: %w", j.Dir, err)
+		return Result{}, fmt.Errorf("lock %s: %w", j.Dir, err)
 	}
 	defer func() { _ = lock.Close() }() // the end of the process releases it too
+	j.removeAbandonedCopies()
 
-	var keys *machineKeys
-	var archiveErr error
-	if j.IsSetUp() {
-		if keys, err = j.readKeys(); err != nil {
-			archiveErr = errhint.Errorf(setupHint, "read the backup's keys: %w", err)
-		}
-	}
+	keys, keysErr := j.optionalKeys()
 	if keys != nil {
 		j.Name = cmp.Or(keys.Machine, j.Name) // the host name may have changed since the setup
 	}
+	result, saveErr := j.saveMakingRoom(ctx, keys)
+	if len(result.Files) == 0 {
+		return result, errors.Join(keysErr, saveErr)
+	}
+	if err := j.copyFiles(ctx, result.Files); err != nil {
+		return result, errors.Join(keysErr, saveErr, err)
+	}
+	result.Copied = j.CopyTo != ""
+	var recordErr error
+	if !slices.ContainsFunc(result.Files, exists) {
+		recordErr = backupstate.RecordMovedBackup(j.Dir)
+	}
+	_, pruneErr := prune(j.Dir, j.Name, j.Now)
+	return result, errors.Join(keysErr, saveErr, recordErr, pruneErr)
+}
+
+// optionalKeys returns nil for a machine whose archive is not set up.
+func (j Job) optionalKeys() (*machineKeys, error) {
+	if !j.IsSetUp() {
+		return nil, nil
+	}
+	keys, err := j.readKeys()
+	if err != nil {
+		return nil, errhint.Errorf(setupHint, "read the backup's keys: %w", err)
+	}
+	return keys, nil
+}
+
+// saveMakingRoom deletes the expired backups early if the disk is full, because it would otherwise stay full.
+func (j Job) saveMakingRoom(ctx context.Context, keys *machineKeys) (Result, error) {
+	// OpenBao refuses a snapshot while it cannot write its audit log, and its error does not name the disk.
+	if space, err := diskspace.Of(j.Dir); err == nil && space.IsLow() {
+		_, _ = prune(j.Dir, j.Name, j.Now) // Run repeats this, and reports an error
+	}
+	result, err := j.saveFiles(ctx, keys)
+	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+		return result, err
+	}
+	if deleted, _ := prune(j.Dir, j.Name, j.Now); deleted == 0 { // the full disk matters more than an error
+		return result, err
+	}
+	// The first attempt's archive names a snapshot that the second attempt replaces.
+	if removeErr := os.Remove(filepath.Join(j.Dir, archiveName(j.Name, j.Now))); safefs.IgnoreNotExist(removeErr) != nil {
+		return result, errors.Join(err, removeErr)
+	}
+	return j.saveFiles(ctx, keys)
+}
+
+// saveFiles returns the files that it has saved, also after an error. keys may be nil.
+func (j Job) saveFiles(ctx context.Context, keys *machineKeys) (result Result, err error) {
 	manifest := &Manifest{Machine: j.Name, Time: j.Now.UTC().Truncate(time.Second)}
 	var snapshot []string
 	if j.takesSnapshot(keys) {
 		path, err := j.saveSnapshot(manifest, keys)
-		if errors.Is(err, errSnapshotLacksKey) {
-			keys = nil // no restore could decrypt an archive
-			archiveErr = err
-		} else if err != nil {
-			return result, errors.Join(archiveErr, err)
+		if errors.Is(err, errSnapshotLacksKey) { // no restore could decrypt an archive
+			return Result{Files: []string{path}}, err
+		}
+		if err != nil {
+			return result, err
 		}
 		snapshot = []string{path}
 	}
 	if keys != nil {
-		result.Files, archiveErr = j.saveArchive(ctx, manifest, keys)
+		result.Files, err = j.saveArchive(ctx, manifest, keys)
 	}
 	result.Files = append(result.Files, snapshot...)
 	result.LeftOut = manifest.LeftOut
-	if len(result.Files) == 0 {
-		return result, archiveErr
-	}
-	if err := j.copyFiles(ctx, result.Files); err != nil {
-		return result, errors.Join(archiveErr, err)
-	}
-	result.Copied = j.CopyProgram != ""
-	pruneErr := prune(j.Dir, j.Name, j.Now)
-	return result, errors.Join(archiveErr, pruneErr)
+	return result, err
 }
 
 // takesSnapshot reports whether the job saves OpenBao's storage. Without keys, that is all that it can save.
@@ -106,7 +144,7 @@ func (j Job) saveSnapshot(manifest *Manifest, keys *machineKeys) (path string, e
 		return "", errhint.Errorf(`see "Back up without Raft" in /usr/share/doc/omen/docs/outages.md`,
 			"OpenBao's storage type is %s, but only integrated storage (Raft) has snapshots", status.Storage)
 	}
-	bao.Apply(openbao.Write("auth/token/renew-self", nil))
+	bao.RenewToken()
 	keyID := ""
 	if keys != nil {
 		keyID = keys.KeyID
@@ -177,23 +215,4 @@ func (j Job) save(name string, write func(*os.File) error) (path string, err err
 	}
 	path = filepath.Join(j.Dir, name)
 	return path, os.Rename(temporary, path)
-}
-
-// copyFiles continues after a failure, because the snapshot is worth having without the archive.
-func (j Job) copyFiles(ctx context.Context, paths []string) error {
-	if j.CopyProgram == "" {
-		return nil
-	}
-	var failures []error
-	for _, path := range paths {
-		command := exec.CommandContext(ctx, "/bin/sh", "-c", `exec "$0" "$1"`, j.CopyProgram, path) // a script may lack "#!"
-		command.Stdout = j.Output
-		command.Stderr = j.Output
-		command.WaitDelay = time.Second
-		// A background child of a program that has succeeded may keep its output open.
-		if err := command.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-			failures = append(failures, fmt.Errorf("copy %s with %s: %w", path, j.CopyProgram, err))
-		}
-	}
-	return errors.Join(failures...)
 }

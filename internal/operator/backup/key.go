@@ -17,36 +17,29 @@ import (
 	"filippo.io/age"
 
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/backupstate"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
 const (
 	// ConfigDir holds the settings and tokens of the machine's jobs.
-	ConfigDir = "/etc/omen"
-	// settingsFile turns the archive on. Without it, the job saves only the snapshot.
-	settingsFile   = ConfigDir + "/backup.json"
+	ConfigDir      = "/etc/omen"
+	settingsFile   = backupstate.SettingsFile
 	signingKeyFile = ConfigDir + "/backup.key"
-	// keyMount is a KV engine in the root namespace. No policy of Omen may read it.
+	// keyMount is a KV engine in the root namespace. Omen's policies may list its keys, but none may read one.
 	keyMount = "omen-backup"
+	// KeysPath lists the IDs of the keys.
+	KeysPath = keyMount + "/keys"
 
 	formatVersion = 1
 )
 
 const setupHint = `with an administrator's token, run: omen backup setup`
 
-// settings is the content of settingsFile.
-type settings struct {
-	Version    int    `json:"version"`
-	KeyID      string `json:"key_id"`
-	Recipient  string `json:"recipient"`         // age's public key
-	Machine    string `json:"machine,omitempty"` // the only name under which the key's record accepts an archive
-	HasOpenBao bool   `json:"has_openbao"`
-}
-
 // machineKeys holds the halves of a machine's keys that write an archive.
 type machineKeys struct {
-	settings
+	backupstate.Settings
 	recipient age.Recipient
 	signer    ed25519.PrivateKey
 }
@@ -61,7 +54,10 @@ type keyRecord struct {
 	HasOpenBao bool   `json:"has_openbao"`
 }
 
-func keyPath(id string) string { return keyMount + "/keys/" + id }
+func keyPath(id string) string { return KeysPath + "/" + id }
+
+// ListKeyIDs returns the IDs of the keys with which OpenBao can decrypt an archive.
+func ListKeyIDs(bao *openbao.Client) []string { return bao.WithNamespace("").ListKeys(KeysPath) }
 
 // A Machine is the machine that is saved.
 type Machine struct {
@@ -81,14 +77,10 @@ func exists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func (m Machine) readKeys() (*machineKeys, error) {
-	keys := new(machineKeys)
-	text, err := safefs.ReadFile(m.Path(settingsFile), maxManifestSize)
-	if err != nil {
+func (m Machine) readKeys() (keys *machineKeys, err error) {
+	keys = new(machineKeys)
+	if keys.Settings, err = backupstate.ReadSettings(m.Path("/")); err != nil {
 		return nil, err
-	}
-	if err := json.Unmarshal(text, &keys.settings); err != nil {
-		return nil, fmt.Errorf("%s: %w", settingsFile, err)
 	}
 	if keys.Version != formatVersion {
 		return nil, fmt.Errorf("%s has version %d, but this omen reads version %d", settingsFile, keys.Version, formatVersion)
@@ -112,7 +104,13 @@ func (m Machine) readKeys() (*machineKeys, error) {
 func (m Machine) SetUp(bao *openbao.Client) (isNew bool, err error) {
 	bao = bao.WithNamespace("")
 	enableKeyMount(bao)
-	wanted := keyRecord{Machine: m.Name, HasOpenBao: m.hasOpenBao()}
+	if err := bao.Err(); err != nil {
+		return false, err
+	}
+	wanted := keyRecord{Machine: m.Name}
+	if wanted.HasOpenBao, err = m.savesOpenBao(bao.Context()); err != nil {
+		return false, err
+	}
 	isCurrent := m.hasKeysFor(bao, wanted)
 	if isCurrent || bao.Err() != nil {
 		return false, bao.Err()
@@ -132,7 +130,7 @@ func (m Machine) SetUp(bao *openbao.Client) (isNew bool, err error) {
 	if err := bao.Err(); err != nil {
 		return false, err
 	}
-	created := settings{Version: formatVersion, KeyID: id, Recipient: identity.Recipient().String(), Machine: wanted.Machine, HasOpenBao: wanted.HasOpenBao}
+	created := backupstate.Settings{Version: formatVersion, KeyID: id, Recipient: identity.Recipient().String(), Machine: wanted.Machine, HasOpenBao: wanted.HasOpenBao}
 	return true, m.writeKeys(created, signer)
 }
 
@@ -151,7 +149,7 @@ func (m Machine) hasKeysFor(bao *openbao.Client, wanted keyRecord) bool {
 	return canDecrypt && canVerify && isSameMachine
 }
 
-func (m Machine) writeKeys(s settings, signer ed25519.PrivateKey) error {
+func (m Machine) writeKeys(s backupstate.Settings, signer ed25519.PrivateKey) error {
 	text, err := json.Marshal(s)
 	if err != nil {
 		return err

@@ -5,8 +5,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"io"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -115,6 +113,11 @@ func (c *collector) addServerDatabase(ctx context.Context, server keylimeServer,
 	if !exists(file) {
 		return errhint.Errorf(missingDatabaseHint, "the %s's database %s does not exist", server.Component, file)
 	}
+	if server.Name == keylime.Verifier && c.ownsDatabase(file, dataDir) {
+		if err := UseWriteAheadLog(ctx, file); err != nil {
+			return err
+		}
+	}
 	return c.addDatabase(ctx, name, file)
 }
 
@@ -179,41 +182,4 @@ func composeDataDir(ctx context.Context) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("no container of the Compose project in %s has a volume at %s", project, keylimeDataDir)
-}
-
-// addDatabase adds a copy of an SQLite database from one moment, whether or not its server runs.
-func (c *collector) addDatabase(ctx context.Context, name, source string) error {
-	original, err := os.Stat(source)
-	if err != nil {
-		return err
-	}
-	header, err := newHeader(KeylimeData, "/"+name, original)
-	if err != nil {
-		return err
-	}
-	// The copy is not encrypted, so it stays out of the backups' directory, which a site may copy whole.
-	dir, err := os.MkdirTemp("/var/tmp", "omen-backup.")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(dir) }() // only root can read what stays
-	// SQLite's backup command starts again after each write of the verifier, and might never finish.
-	if err := RunSQL(ctx, source, "VACUUM INTO '"+dir+"/copy'", "-readonly"); err != nil {
-		return err
-	}
-	file, err := os.Open(dir + "/copy")
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	header.Size = info.Size()
-	if err := c.files.WriteHeader(header); err != nil {
-		return err
-	}
-	_, err = io.Copy(c.files, file)
-	return err
 }

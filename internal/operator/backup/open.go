@@ -99,9 +99,9 @@ func openArchive(path string) (*Backup, error) {
 	if err != nil {
 		return nil, damaged(path, err)
 	}
-	if b.Manifest.Version != formatVersion {
+	if b.Manifest.Version != archiveVersion && b.Manifest.Version != uncompressedVersion {
 		return nil, errhint.Errorf("install the omen package that the machine had last",
-			"%s has version %d, but this omen reads version %d", path, b.Manifest.Version, formatVersion)
+			"%s has version %d, but this omen reads only versions up to %d", path, b.Manifest.Version, archiveVersion)
 	}
 	b.ArchivePath = path
 	if b.Manifest.OpenBao != nil {
@@ -167,7 +167,11 @@ func (b *Backup) readFiles(read func(io.Reader) error) error {
 		return damaged(b.ArchivePath, err)
 	}
 	defer func() { _ = archive.Close() }() // it was only read
-	member, err := archive.Open(filesMember)
+	name := filesMember
+	if b.Manifest.Version == uncompressedVersion {
+		name = uncompressedMember
+	}
+	member, err := archive.Open(name)
 	if err != nil {
 		return damaged(b.ArchivePath, err)
 	}
@@ -233,7 +237,7 @@ func (b *Backup) Decrypt(bao *openbao.Client, w io.Writer) error {
 	return b.readFiles(func(encrypted io.Reader) error {
 		files, err := age.Decrypt(encrypted, identity)
 		if err == nil {
-			_, err = io.Copy(w, files)
+			err = decompress(w, files, b.Manifest.Version)
 		}
 		if err != nil {
 			return fmt.Errorf("decrypt %s: %w", b.ArchivePath, err)

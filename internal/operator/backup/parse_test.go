@@ -38,7 +38,7 @@ audit "file" "journal" { options = { file_path = "stdout" } }
 
 func TestParseServerConfig(t *testing.T) {
 	want := ServerConfig{
-		APIAddress: "https://bao:8200", ClusterAddress: "https://bao:8201", DataDir: "/data", NodeID: "one",
+		APIAddress: "https://bao:8200", ClusterAddress: "https://bao:8201", DataDir: "/data", StorageDir: "/data", NodeID: "one",
 		Listener: Listener{Address: "[::]:8200", CertificateFile: "/tls.crt"},
 		TLSFiles: []string{"/tls.crt", "/tls.key"}, AuditLogs: []string{"/var/log/bao/audit.log"},
 	}

@@ -23,7 +23,7 @@ func TestSchemaOfDatabaseStartsNoProgram(t *testing.T) {
 			must.OK(t, exec.Command("sqlite3", dir+"/db",
 				"CREATE TABLE t (n); INSERT INTO t VALUES (0); PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = '"+schema+"'").Run())
 			for _, statement := range []string{"VACUUM INTO '" + dir + "/copy'", "UPDATE t SET n = NULL"} {
-				err := RunSQL(t.Context(), dir+"/db", statement) // refusing the database is as good
+				_, err := RunSQL(t.Context(), dir+"/db", statement) // refusing the database is as good
 				if exists(dir + "/marker") {
 					t.Fatalf("%s has run the program: %v", statement, err)
 				}

@@ -19,6 +19,7 @@ const ServerConfigFile = "/etc/openbao/openbao.hcl"
 type ServerConfig struct {
 	APIAddress, ClusterAddress string
 	DataDir                    string // empty without Raft storage
+	StorageDir                 string // of any storage on a local disk
 	NodeID                     string
 	Listener                   Listener // the first listener with a certificate
 	TLSFiles                   []string
@@ -35,20 +36,6 @@ func (c ServerConfig) AuditDirs() (dirs []string) {
 
 // A Listener is one of OpenBao's TCP listeners.
 type Listener struct{ Address, CertificateFile string }
-
-// hasOpenBao reports whether the machine has OpenBao's data. The configuration alone does not show that,
-// because the package that provides the bao command installs one.
-func (m Machine) hasOpenBao() bool {
-	text, err := readOptional(m.Path(ServerConfigFile))
-	if err != nil {
-		return true // the job reports the error
-	}
-	config, err := ParseServerConfig(text)
-	if err != nil {
-		return true
-	}
-	return config.DataDir != "" && exists(m.Path(config.DataDir+"/raft"))
-}
 
 // ReadServerConfig reads the machine's [ServerConfigFile].
 func (m Machine) ReadServerConfig() (ServerConfig, error) {
@@ -70,6 +57,11 @@ func ParseServerConfig(text []byte) (config ServerConfig, err error) {
 	for _, raft := range blocks(file.Node, "storage", "raft") {
 		config.DataDir = setting(raft, "path")
 		config.NodeID = setting(raft, "node_id")
+	}
+	for _, kind := range []string{"raft", "pebbledb", "file"} {
+		for _, storage := range blocks(file.Node, "storage", kind) {
+			config.StorageDir = setting(storage, "path")
+		}
 	}
 	for _, listener := range blocks(file.Node, "listener", "tcp") {
 		if config.Listener.CertificateFile == "" {

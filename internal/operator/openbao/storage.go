@@ -3,9 +3,13 @@
 package openbao
 
 import (
+	"errors"
 	"io"
+	"os"
 
 	"github.com/openbao/openbao/api/v2"
+
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 const snapshotPath = "sys/storage/raft/snapshot"
@@ -55,9 +59,35 @@ func (c *Client) IsActive() bool {
 	return err == nil && health.Initialized && !health.Sealed && !health.Standby
 }
 
-// SaveSnapshot writes a snapshot of the Raft storage to w.
-func (c *Client) SaveSnapshot(w io.Writer) {
-	c.stream("read", func(sys *api.Sys) error { return sys.RaftSnapshotWithContext(c.ctx, w) })
+// SaveSnapshot writes a snapshot of the Raft storage to an empty file.
+func (c *Client) SaveSnapshot(file *os.File) {
+	attempt := c.Child()
+	attempt.downloadSnapshot(file)
+	// A standby with disable_standby_reads redirects the request, and the library then saves the redirect itself.
+	if !errors.Is(attempt.Err(), api.ErrIncompleteSnapshot) {
+		c.Fail(attempt.Err())
+		return
+	}
+	active := c.activeNodeElsewhere()
+	if active == "" {
+		c.Fail(attempt.Err())
+		return
+	}
+	c.Fail(file.Truncate(0))
+	c.WithErrorPrefix("the active node "+active).WithAddress(active, "").downloadSnapshot(file)
+}
+
+func (c *Client) downloadSnapshot(file *os.File) {
+	c.stream("read", func(sys *api.Sys) error { return sys.RaftSnapshotWithContext(c.ctx, io.NewOffsetWriter(file, 0)) })
+}
+
+// activeNodeElsewhere returns the API address of the active node, or "" unless the server is its standby.
+func (c *Client) activeNodeElsewhere() string {
+	leader := Get[api.LeaderResponse](c.WithNamespace(""), "sys/leader")
+	if leader.IsSelf {
+		return ""
+	}
+	return termsafe.Line(leader.LeaderAddress)
 }
 
 // LoadSnapshot replaces the Raft storage with a snapshot, which may have other unseal keys.

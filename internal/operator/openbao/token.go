@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -125,4 +126,20 @@ func (b *cappedBuffer) Write(p []byte) (int, error) {
 	}
 	b.data = append(b.data, p...)
 	return len(p), nil
+}
+
+// RenewToken renews the client's token, unless that token is not renewable, as a root token is.
+func (c *Client) RenewToken() {
+	renewal := c.Child()
+	renewal.Apply(Write("auth/token/renew-self", nil))
+	if statusCode(renewal.Err()) == http.StatusBadRequest && c.hasUnrenewableToken() {
+		return
+	}
+	c.Fail(renewal.Err())
+}
+
+func (c *Client) hasUnrenewableToken() bool {
+	lookup := c.Child()
+	token := Get[struct{ Renewable bool }](lookup, "auth/token/lookup-self")
+	return lookup.Err() == nil && !token.Renewable
 }

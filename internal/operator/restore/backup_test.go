@@ -27,11 +27,11 @@ func managedDropIn() string {
 // withCopyProgram gives a job a program that logs its argument, and fails for a file with the given suffix.
 func withCopyProgram(t *testing.T, job backup.Job, failingSuffix string) (_ backup.Job, copied func() []string) {
 	log := filepath.Join(t.TempDir(), "log")
-	job.CopyProgram = filepath.Join(t.TempDir(), "copy")
+	job.CopyTo = filepath.Join(t.TempDir(), "copy")
 	// The script has no line with "#!", which a shell does not need either.
 	script := "echo \"$1\" >>" + log + "\ncase $1 in *" + failingSuffix + ") exit 1;; esac\n"
 	// A parallel test's fork could hold a file that this process writes open, and then it would not run.
-	must.Get(backup.RunProgram(t.Context(), "sh", "-c", `printf %s "$1" >"$0"; chmod +x "$0"`, job.CopyProgram, script))(t)
+	must.Get(backup.RunProgram(t.Context(), "sh", "-c", `printf %s "$1" >"$0"; chmod +x "$0"`, job.CopyTo, script))(t)
 	return job, func() []string { return strings.Fields(string(must.Get(os.ReadFile(log))(t))) }
 }
 
@@ -141,7 +141,7 @@ func TestChangedBackupIsRefused(t *testing.T) {
 		"other snapshot":   {func(_, snapshot string) { replace(snapshot, s.save(t, s.machine)[1]) }, "is not the snapshot of this backup"},
 		"other files": {func(archive, _ string) {
 			rewriteArchive(t, archive, func(name string, content []byte) []byte {
-				if name == "files.tar.age" {
+				if name == "files.tar.zst.age" {
 					content[len(content)-1]++
 				}
 				return content
@@ -218,4 +218,52 @@ func TestJobWithoutSetupSavesAndCopiesOnlySnapshot(t *testing.T) {
 		t.Errorf("the program has copied %q", files)
 	}
 	wantFiles(t, dir, copied())
+}
+
+func TestJobWorksWithRootToken(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	job := s.job(s.machine, t.TempDir())
+	job.Connect = func() *openbao.Client { return s.connect(s.rootToken) }
+	if files := must.Get(job.Run(t.Context()))(t).Files; len(files) != 1 {
+		t.Errorf("the job has saved %q", files)
+	}
+}
+
+func TestJobWorksOnStandbyThatServesNoReads(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	standby := newMachine(t, "bao2")
+	standby.ca = s.ca
+	standby.installServer("disable_standby_reads = true\n" + serverConfig)
+	joiner := standby.connect("")
+	joiner.Apply(openbao.Write("sys/storage/raft/join", openbao.Fields{
+		"leader_api_addr": strings.Replace(s.bao.Address, serverName, "127.0.0.1", 1), "leader_tls_servername": serverName, "leader_ca_cert": s.read(caFile),
+	}))
+	joiner.Unseal(s.unsealKeys...)
+	must.OK(t, joiner.Err())
+	must.OK(t, await(standby.connect(s.rootToken), "join", func(bao *openbao.Client) bool { return bao.Read("kv/app") != nil }))
+
+	token := must.Get(s.jobToken())(t)
+	job := s.job(standby, t.TempDir())
+	job.Connect = func() *openbao.Client {
+		return openbao.ConnectOnLoopback(t.Context(), joiner.Address, s.Path(caFile)).WithToken(token)
+	}
+	must.Get(backup.Open(must.Get(job.Run(t.Context()))(t).Files[0]))(t)
+}
+
+func TestOnlyRunningOpenBaoBelongsToMachine(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	retired := newMachine(t, "keylime")
+	retired.write(backup.ServerConfigFile, s.read(backup.ServerConfigFile), 0o644)
+	retired.write("/opt/openbao/data/raft/raft.db", "", 0o600)
+	retired.write("/opt/openbao/data/vault.db", "", 0o600)
+	for m, want := range map[*machine]bool{s.machine: true, retired: false} {
+		must.Get(m.SetUp(s.bao))(t)
+		runs := must.Get(m.RunsOpenBao(t.Context()))(t)
+		if files := s.save(t, m); runs != want || (len(files) == 2) != want {
+			t.Errorf("%s runs OpenBao: %t, and saves %q", m.Name, runs, files)
+		}
+	}
 }

@@ -24,6 +24,7 @@ const (
 type Facts struct {
 	IsPlainSnapshot bool
 	HasOpenBao      bool
+	HasKeylime      bool
 	KeylimeTag      string // empty unless omen-setup installs Keylime's servers
 	HasBegun        bool
 }
@@ -31,7 +32,7 @@ type Facts struct {
 // Check refuses a restore that cannot work on this machine. It changes nothing.
 func (r *Restore) Check() (Facts, error) {
 	manifest := r.Backup.Manifest
-	facts := Facts{IsPlainSnapshot: r.Backup.ArchivePath == "", HasOpenBao: r.Backup.SnapshotPath != "", KeylimeTag: manifest.KeylimeTag()}
+	facts := Facts{IsPlainSnapshot: r.Backup.ArchivePath == "", HasOpenBao: r.Backup.SnapshotPath != "", HasKeylime: manifest.Keylime != nil, KeylimeTag: manifest.KeylimeTag()}
 	unfinished, err := readProgress(r.Machine)
 	if err != nil {
 		return facts, err

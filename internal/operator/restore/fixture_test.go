@@ -55,7 +55,8 @@ audit "file" "main" {
 type machine struct {
 	backup.Machine
 	t      testing.TB
-	server *exec.Cmd // nil unless OpenBao runs
+	ca     *listenerca.Authority // of its listener
+	server *exec.Cmd             // nil unless OpenBao runs
 }
 
 func newMachine(t testing.TB, name string) *machine {
@@ -63,6 +64,7 @@ func newMachine(t testing.TB, name string) *machine {
 	root := must.Get(os.MkdirTemp("", "omen-restore-"))(t) // short enough for a socket, and open to OpenBao's user
 	must.OK(t, os.Chmod(root, 0o755))
 	m := &machine{Root: root, Name: name, t: t}
+	must.OK(t, os.MkdirAll(m.Path("/var/tmp"), 0o755))
 	t.Cleanup(func() {
 		m.stopServer()
 		must.OK(t, os.RemoveAll(root))
@@ -136,7 +138,10 @@ func freePort(t testing.TB) string {
 // installServer starts an OpenBao that is not initialized.
 func (m *machine) installServer(config string) (port string) {
 	t := m.t
-	ca := must.Get(listenerca.New("listener"))(t)
+	if m.ca == nil {
+		m.ca = must.Get(listenerca.New("listener"))(t)
+	}
+	ca := m.ca
 	m.write(caFile, string(ca.PEM()), 0o644)
 	certificate, key, err := ca.IssueServerCert("bao", []string{serverName}, nil)
 	must.OK(t, err)

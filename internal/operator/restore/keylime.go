@@ -11,9 +11,6 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// savedDataDir gets the databases of Keylime servers that omen-setup cannot install.
-const savedDataDir = "/var/lib/keylime-from-backup"
-
 // restartIMALogs makes the verifier ask each host for its whole IMA log. It would otherwise continue at the
 // backup's position, in the log of a boot that may have ended. Recorded failures are in other columns.
 const restartIMALogs = "UPDATE verifiermain SET boottime = 0, next_ima_ml_entry = 0, pcr10 = NULL"
@@ -38,9 +35,9 @@ func PlaceKeylime(ctx context.Context, m backup.Machine) error {
 	if err := placeGroup(m, backup.KeylimeSettings, m.Path("/")); err != nil {
 		return err
 	}
-	dir := m.Path(savedDataDir)
+	dir := m.Path(backup.RestoredDataDir)
 	if p.Manifest.KeylimeTag() == "" {
-		p.note("Keylime's servers did not run under Podman, so install them as before. Their databases are in %s.", savedDataDir)
+		p.note("Keylime's servers did not run under Podman, so install them as before. Their databases are in %s.", backup.RestoredDataDir)
 	} else if dir, err = m.KeylimeDataDir(ctx); err != nil {
 		return err
 	}
@@ -74,5 +71,8 @@ func placeDatabases(ctx context.Context, m backup.Machine, dir string) error {
 	if _, err := os.Stat(verifier); os.IsNotExist(err) {
 		return nil
 	}
-	return backup.RunSQL(ctx, verifier, restartIMALogs+";"+pauseHostPolicies)
+	if _, err := backup.RunSQL(ctx, verifier, restartIMALogs+";"+pauseHostPolicies); err != nil {
+		return err
+	}
+	return backup.UseWriteAheadLog(ctx, verifier)
 }

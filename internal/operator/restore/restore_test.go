@@ -107,10 +107,11 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 			t.Errorf("%s was restored", name)
 		}
 	}
-	restored := savedDataDir + "/" + backup.VerifierDatabase
+	restored := backup.RestoredDataDir + "/" + backup.VerifierDatabase
 	if got, want := m.sql(restored, "SELECT * FROM verifiermain"), "0|0||ima.validation.ima-ng.not_in_allowlist|9|{}"; got != want {
 		t.Errorf("the verifier's record is %q, want %q", got, want)
 	}
+	wantText(t, m.sql(restored, "PRAGMA journal_mode"), "wal")
 	m.sql(restored, "UPDATE verifiermain SET last_event_id = 'newer'")
 	must.OK(t, PlaceKeylime(t.Context(), m.Machine))
 	wantText(t, m.sql(restored, "SELECT * FROM verifiermain"), "newer")
@@ -120,7 +121,7 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 	wantError(t, other.begin(t), "unfinished restore")
 
 	must.OK(t, Finish(m.Machine, bao, o))
-	wantText(t, o.transcript.String(), "3 days old", "has undone", "/root/fleet.toml", savedDataDir)
+	wantText(t, o.transcript.String(), "3 days old", "has undone", "/root/fleet.toml", backup.RestoredDataDir)
 	if m.has(stateDir) {
 		t.Errorf("%s is left", stateDir)
 	}
@@ -244,7 +245,7 @@ func TestRestoreOfKeylimeMachineUsesLiveOpenBao(t *testing.T) {
 	r.ConnectToLive = func() *openbao.Client { return s.connect("") }
 	must.OK(t, r.begin(t))
 	must.OK(t, PlaceKeylime(t.Context(), m.Machine))
-	wantText(t, m.sql(savedDataDir+"/reg_data.sqlite", "SELECT * FROM registrarmain"), "registered-agent")
+	wantText(t, m.sql(backup.RestoredDataDir+"/reg_data.sqlite", "SELECT * FROM registrarmain"), "registered-agent")
 	if m.server != nil {
 		t.Error("the restore has started an OpenBao")
 	}

@@ -84,7 +84,14 @@ type State struct {
 
 	Environment []string  // NAME=VALUE pairs from Environment=, which apply to the next start
 	Changed     time.Time // time of the last state change, adjusted to the current wall clock
+
+	User, WorkingDirectory string // of a service; empty for the default
+
+	LastTrigger, NextTrigger time.Time // of a calendar timer; zero if there is none
 }
+
+// IsTurnedOn reports whether the unit is active, or starts at the next boot.
+func (s State) IsTurnedOn() bool { return s.Enabled || s.Active == "active" }
 
 // ActiveUnits returns those of the named units that are active or activating. It returns an empty
 // list if systemd is not running.
@@ -104,7 +111,8 @@ func parseState(name string, p map[string]any) State {
 		Result: propertyValue[string](p, "Result"), Restarts: propertyValue[uint32](p, "NRestarts"), PID: propertyValue[uint32](p, "MainPID"),
 		Enabled: isEnabled(p), Stale: propertyValue[bool](p, "NeedDaemonReload"), Writable: propertyPaths(p["ReadWritePaths"]),
 		Environment: propertyValue[[]string](p, "Environment"), Since: timestamp(p, "ActiveEnterTimestamp"), Changed: stateChangeTime(p),
-		Delayed: isDelayed(p),
+		Delayed: isDelayed(p), User: propertyValue[string](p, "User"), WorkingDirectory: propertyValue[string](p, "WorkingDirectory"),
+		LastTrigger: timestamp(p, "LastTriggerUSec"), NextTrigger: timestamp(p, "NextElapseUSecRealtime"),
 	}
 }
 
