@@ -4,23 +4,19 @@ package main
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
-	"time"
 
 	"funlab.casa/omen/internal/operator/jobs"
+	"funlab.casa/omen/internal/operator/notify"
 	"funlab.casa/omen/internal/shared/alarm"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-const (
-	alertTimeout  = 30 * time.Second // must be less than TimeoutStopSec in omen-status.service
-	maxAlertBytes = 16 << 10
-)
+const maxAlertBytes = 16 << 10
 
 const interruptedReason = "the fleet check timed out or was stopped, so the fleet's health is unknown\n" +
 	`hint: check that OpenBao responds, then run "omen status"`
@@ -51,29 +47,36 @@ func alertReason(err error) string {
 	return message[:min(len(message), maxAlertBytes/2)] + "\nhint: " + hint
 }
 
-// sendAlert runs the program from --alert, if any. Its environment has no token. A signal to omen does
-// not stop the program, because systemd sends SIGTERM when the check times out.
+// sendAlert sends an alert to the target of --alert, if any, and then the heartbeat. A signal to omen stops neither,
+// because systemd sends SIGTERM when the check times out. The check's own result decides the exit code.
 func (c *statusCommand) sendAlert(s *session, level alarm.Level, reason string) {
 	if c.Alert == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), alertTimeout)
-	defer cancel()
 	host, _ := os.Hostname() // the alert matters more than the name
-	command := exec.CommandContext(ctx, c.Alert)
-	command.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "OMEN_KIND=fleet", "OMEN_LEVEL=" + level.String(), "OMEN_HOST=" + host, "OMEN_CERTIFICATE=",
-		"OMEN_REASON=" + string(termsafe.Lines(strings.ReplaceAll(reason[:min(len(reason), maxAlertBytes)], "\t", "  "), "")),
+	reason = strings.ReplaceAll(reason[:min(len(reason), maxAlertBytes)], "\t", "  ")
+	alert := notify.Alert{Level: level.String(), Kind: "fleet", Host: host, Reason: string(termsafe.Lines(reason, ""))}
+	err := alert.Send(context.WithoutCancel(s.ctx), c.Alert, s.stderr)
+	s.recordAlert(err != nil)
+	if err != nil {
+		handleError(s.stderr, fmt.Errorf("cannot send the alert: %w", err))
+		return
 	}
-	command.Stderr = s.stderr
-	command.WaitDelay = time.Second
-	// A background child of a program that has succeeded may keep its output open.
-	output, err := command.Output()
-	isLost := err != nil && !errors.Is(err, exec.ErrWaitDelay)
-	if isLost {
-		termsafe.Fprintf(s.stderr, "omen: cannot send the alert with %s: %s\n", c.Alert, termsafe.WithOutput(err, string(output)))
+	handleError(s.stderr, s.sendHeartbeat())
+}
+
+// sendHeartbeat tells the site's outside monitor that this machine can still report a fault.
+func (s *session) sendHeartbeat() (err error) {
+	if target := os.Getenv(notify.HeartbeatVariable); target != "" && target != notify.NoHeartbeat {
+		err = notify.Heartbeat(context.WithoutCancel(s.ctx), target)
 	}
-	s.recordAlert(isLost)
+	if err := jobs.RecordHeartbeat(err != nil); err != nil {
+		termsafe.Fprintf(s.stderr, "omen: cannot record whether the heartbeat was sent: %s\n", err)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot send the heartbeat: %w", err)
+	}
+	return nil
 }
 
 func (s *session) recordAlert(isLost bool) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"funlab.casa/omen/internal/operator/notify"
 	"funlab.casa/omen/internal/testutil/baostub"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/util/errhint"
@@ -49,7 +50,7 @@ func TestStuckCheckSendsAlertWhenInterrupted(t *testing.T) {
 	finish := (&statusCommand{Alert: "./alert"}).alertOnInterrupt(&session{ctx: ctx, stderr: stderr})
 	defer finish()
 	cancel()
-	must.OK(t, output.SetReadDeadline(time.Now().Add(alertTimeout)))
+	must.OK(t, output.SetReadDeadline(time.Now().Add(notify.Timeout)))
 	must.Get(output.Read(make([]byte, 1)))(t)
 }
 

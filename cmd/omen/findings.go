@@ -33,6 +33,9 @@ func (s *session) assessHosts(bao *openbao.Client, hosts []*snapshot.Host, file 
 		return nil
 	}
 	return lists.Filter(health.Assess(state, file).Findings, func(f *health.Finding) bool {
+		if f.Step == health.StepJob { // a host's backup does not depend on the change
+			return false
+		}
 		if f.Level == health.NotChecked {
 			return f.Host != "" && f.IsNote()
 		}
@@ -134,7 +137,7 @@ func findingColor(level health.Level) termcolor.Color {
 func printFinding(w io.Writer, f *health.Finding, hosts []string) {
 	subject := f.Host
 	switch {
-	case f.Step == health.StepJob:
+	case f.Step == health.StepJob && f.Host == "":
 		subject = "this machine"
 	case f.Host == "":
 		subject = "OpenBao"

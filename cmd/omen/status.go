@@ -22,7 +22,7 @@ type statusCommand struct {
 	File  string `short:"f" placeholder:"FILE" help:"Fleet file, used to find hosts, names and secrets that are missing from OpenBao. Default: fleet.toml, if it exists."`
 	Quiet bool   `short:"q" help:"Print nothing if everything is healthy."`
 
-	Alert      string `placeholder:"PROGRAM" help:"Run this program unless everything is healthy. It gets the same variables as a host's alarm command."`
+	Alert      string `placeholder:"TARGET" help:"Unless everything is healthy, send an alert to a mail address, to the URL in url-file:FILE, or to a program, which gets the same variables as a host's alarm command."`
 	RenewToken bool   `help:"Renew the token, so that a periodic token stays valid."`
 }
 
@@ -30,7 +30,7 @@ type statusCommand struct {
 func (*statusCommand) Help() string {
 	return `Checks everything that a renewal depends on: OpenBao's addresses and listener certificates, the plugin,
 roles, policies, issuers, CRLs, secrets and each host's report. It changes nothing. Run it as root on each
-OpenBao node to also check that node's plugin binary, auto-unseal, backups and alerts.
+OpenBao node to also check that node's plugin binary, auto-unseal, free disk space, backups and alerts.
 
 The exit code is 0 if every host's next renewal is expected to succeed, and 4 if OpenBao is unreachable. It
 is 10 if there is a problem or a warning, or if something could not be checked.`
@@ -48,22 +48,29 @@ func (c *statusCommand) Run(s *session) error {
 	}
 	if errors.Is(err, errNewSite) {
 		termsafe.Fprintf(s.stderr, "omen: %s\n", err)
-		return nil
+		return s.sendHeartbeat()
 	}
 	if err != nil {
 		c.sendAlert(s, alarm.Critical, alertReason(err))
 		return err
 	}
-	if !result.OK {
+	var heartbeatErr error
+	if result.OK {
+		heartbeatErr = s.sendHeartbeat()
+	} else {
 		var text strings.Builder
 		printStatus(&text, result)
 		c.sendAlert(s, alarm.Warning, text.String())
-	} else if c.Quiet {
+	}
+	if result.OK && c.Quiet {
 		s.fileNamespace = nil // suppresses the note about it
-		return nil
+		return heartbeatErr
 	}
 	if err := showResult(s, result, printStatus); err != nil {
 		return err
+	}
+	if heartbeatErr != nil {
+		return heartbeatErr
 	}
 	return errorIfDifferent(!result.OK)
 }
@@ -88,12 +95,13 @@ func (c *statusCommand) assess(s *session) (*health.Report, error) {
 		}
 	}
 	state.Gaps.Value, state.Gaps.Err = jobs.FindGaps(s.ctx)
+	state.Risks.Value, state.Risks.Err = jobs.FindRisks(s.ctx)
 	return health.Assess(state, file), nil
 }
 
 func (c *statusCommand) renewToken(bao *openbao.Client) {
 	if c.RenewToken {
-		bao.Apply(openbao.Write("auth/token/renew-self", nil))
+		bao.RenewToken()
 	}
 }
 

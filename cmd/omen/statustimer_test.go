@@ -3,9 +3,12 @@
 package main
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"funlab.casa/omen/internal/operator/jobs"
@@ -63,6 +66,50 @@ func TestTimerAlertsOnlyAfterFirstHost(t *testing.T) {
 			}
 			if isQuiet {
 				baostub.CheckText(t, stub.Written(), "auth/token/renew-self", "")
+			}
+		})
+	}
+}
+
+func TestHeartbeatFollowsOnlyHealthyCheckOrDeliveredAlert(t *testing.T) {
+	if !nstest.Enter(t) {
+		return
+	}
+	var beats atomic.Int32
+	monitor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		beats.Add(1)
+		if r.URL.Path == "/deleted" {
+			http.NotFound(w, r)
+		}
+	}))
+	defer monitor.Close()
+	newSite := openbao.Fields{"auth": openbao.Fields{}, "secret": openbao.Fields{}}
+	for name, tc := range map[string]struct {
+		mounts              any
+		alert, path         string
+		wantBeats, wantCode int
+	}{
+		"healthy":                {newSite, "", "/", 1, 0},
+		"healthy, but refused":   {newSite, "true", "/deleted", 1, exitOther},
+		"the alert is delivered": {baostub.Denied(), "true", "/", 1, exitRefused},
+		"the alert is lost":      {baostub.Denied(), "false", "/", 0, exitRefused},
+		"the site has no alerts": {baostub.Denied(), "", "/", 0, exitRefused},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			stateDir := filepath.Dir(jobs.HadHostsMarker)
+			nstest.Mount(t, "tmpfs", "/var/lib", "tmpfs", 0, "")
+			must.OK(t, os.Mkdir(stateDir, 0o755))
+			must.OK(t, os.WriteFile("url", []byte(monitor.URL+tc.path), 0o600))
+			t.Setenv("STATE_DIRECTORY", stateDir)
+			t.Setenv("OMEN_HEARTBEAT", "url-file:url")
+			baostub.Start(t).Set("sys/internal/ui/mounts", tc.mounts)
+			beats.Store(0)
+			var output strings.Builder
+			code := run(t.Context(), []string{"--log-level=debug", "status", "--quiet", "--alert=" + tc.alert}, strings.NewReader(""), &output, &output)
+			_, err := os.Stat(stateDir + "/heartbeat-failed")
+			if int(beats.Load()) != tc.wantBeats || code != tc.wantCode || (err == nil) != (tc.path == "/deleted") || strings.Contains(output.String(), monitor.URL) {
+				t.Errorf("got %d heartbeats, the exit code %d, and %v for the marker:\n%s", beats.Load(), code, err, &output)
 			}
 		})
 	}

@@ -79,6 +79,7 @@ func (a *Agent) observe(ctx context.Context, s *State, probeSet probeFunc) *fact
 	f.confinement = a.Confinement(ctx, s)
 	f.otherJobs = a.otherJobs(ctx)
 	f.programFilesErr = a.observeProgramFiles(ctx, s)
+	s.backup = a.observeBackup(ctx)
 	if service.DelayLasts() { // the Keylime agent cannot be probed yet
 		s.RecheckSoon = true
 	}

@@ -43,6 +43,7 @@ type State struct {
 	history     history
 	programs    report.ProgramsState // set by an assessment
 	notes       []string             // kinds; see [State.note]
+	backup      *report.Backup       // set by an assessment
 	systemTrust *systemtrust.Status  // nil on a host that does not use the system trust store
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/shared/backupstate"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nstest"
 	"funlab.casa/omen/internal/testutil/systemdtest"
@@ -23,28 +25,29 @@ func TestGapsOfMachine(t *testing.T) {
 	type files = map[string]string
 	const ownConfig = "# omen-setup has written this file. You can edit it.\n"
 	protected := files{
-		openBaoConfig:  ownConfig,
-		statusSettings: "BAO_ADDR=https://bao\nOMEN_ALERT=/alert\n",
-		backupSettings: "OMEN_ALERT=/alert\n OMEN_BACKUP_COPY = \"/copy\"",
+		backup.ServerConfigFile:  ownConfig,
+		backup.StatusEnvironment: "BAO_ADDR=https://bao\nOMEN_ALERT=/alert\nOMEN_HEARTBEAT=url-file:/url\n",
+		backup.BackupEnvironment: "OMEN_ALERT=/alert\n OMEN_BACKUP_COPY = \"/copy\"",
 	}
-	units := []string{openBaoUnit, autoUnsealUnit, statusTimer, backupTimer}
+	units := []string{backupstate.OpenBaoUnit, autoUnsealUnit, statusTimer, backupTimer}
 	for name, tc := range map[string]struct {
 		changed files
 		off     []string
 		want    Gaps
 	}{
 		"nothing is missing":         {},
-		"the quick start":            {files{statusSettings: "", backupSettings: ""}, []string{autoUnsealUnit}, Gaps{true, true, true}},
-		"set up by hand":             {files{openBaoConfig: "ui = true", statusSettings: "", backupSettings: ""}, []string{autoUnsealUnit}, Gaps{}},
-		"a later line clears":        {files{statusSettings: "OMEN_ALERT=/alert\nOMEN_ALERT=''\n"}, nil, Gaps{Alert: true}},
-		"a comment sets nothing":     {files{backupSettings: "#OMEN_BACKUP_COPY=/copy\n"}, nil, Gaps{Copy: true}},
-		"the fleet check is off":     {nil, []string{statusTimer}, Gaps{Alert: true}},
+		"the quick start":            {files{backup.StatusEnvironment: "", backup.BackupEnvironment: ""}, []string{autoUnsealUnit}, Gaps{true, true, true, true}},
+		"set up by hand":             {files{backup.ServerConfigFile: "ui = true", backup.StatusEnvironment: "", backup.BackupEnvironment: ""}, []string{autoUnsealUnit}, Gaps{}},
+		"a later line clears":        {files{backup.StatusEnvironment: "OMEN_ALERT=/alert\nOMEN_ALERT=''\n"}, nil, Gaps{Alert: true, Heartbeat: true}},
+		"no heartbeat on purpose":    {files{backup.StatusEnvironment: "OMEN_ALERT=/alert\nOMEN_HEARTBEAT=none"}, nil, Gaps{}},
+		"a comment sets nothing":     {files{backup.BackupEnvironment: "#OMEN_BACKUP_COPY=/copy\n"}, nil, Gaps{Copy: true}},
+		"the fleet check is off":     {nil, []string{statusTimer}, Gaps{Alert: true, Heartbeat: true}},
 		"the backup is off":          {nil, []string{backupTimer}, Gaps{Copy: true}},
-		"OpenBao has its own seal":   {files{openBaoConfig: ownConfig + `seal "transit" {}`}, []string{autoUnsealUnit}, Gaps{}},
-		"Keylime's protected server": {files{openBaoConfig: "", backupConfig: "{}"}, []string{openBaoUnit, autoUnsealUnit, statusTimer}, Gaps{}},
-		"Keylime's new server":       {files{openBaoConfig: "", backupConfig: "{}", backupSettings: ""}, []string{openBaoUnit, autoUnsealUnit, statusTimer}, Gaps{Alert: true, Copy: true}},
+		"OpenBao has its own seal":   {files{backup.ServerConfigFile: ownConfig + `seal "transit" {}`}, []string{autoUnsealUnit}, Gaps{}},
+		"Keylime's protected server": {files{backup.ServerConfigFile: "", backupstate.SettingsFile: "{}"}, []string{backupstate.OpenBaoUnit, autoUnsealUnit, statusTimer}, Gaps{}},
+		"Keylime's new server":       {files{backup.ServerConfigFile: "", backupstate.SettingsFile: "{}", backup.BackupEnvironment: ""}, []string{backupstate.OpenBaoUnit, autoUnsealUnit, statusTimer}, Gaps{Alert: true, Copy: true}},
 	} {
-		must.OK(t, os.RemoveAll(backupConfig))
+		must.OK(t, os.RemoveAll(backupstate.SettingsFile))
 		all := maps.Clone(protected)
 		maps.Copy(all, tc.changed)
 		for path, text := range all {

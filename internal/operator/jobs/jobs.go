@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobs finds the failures of Omen's own jobs on the operator's machine, and the jobs that it lacks.
+// Package jobs finds the failures of Omen's own jobs on the operator's machine, the jobs that it lacks, and
+// what threatens them.
 //
 // Start with [Failed].
 package jobs
@@ -9,6 +10,7 @@ import (
 	"context"
 	"os"
 
+	"funlab.casa/omen/internal/shared/backupstate"
 	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -16,14 +18,13 @@ import (
 // StatusUnit runs the fleet check.
 const StatusUnit = "omen-status.service"
 
-// BackupUnit takes a snapshot of OpenBao.
-const BackupUnit = "omen-backup.service"
+// BackupUnit saves the machine's backup.
+const BackupUnit = backupstate.Unit
 
 const (
 	statusTimer    = "omen-status.timer"
-	backupTimer    = "omen-backup.timer"
+	backupTimer    = backupstate.Timer
 	autoUnsealUnit = "omen-auto-unseal.service"
-	openBaoUnit    = "openbao.service"
 )
 
 const (
@@ -31,12 +32,15 @@ const (
 	// alertMarker exists if the last alert was lost. The state of StatusUnit cannot show that, because the
 	// unit also fails for an unhealthy fleet.
 	alertMarker = statusStateDir + "/alert-failed"
+	// heartbeatMarker exists if the last request of the heartbeat's URL has failed.
+	heartbeatMarker = statusStateDir + "/heartbeat-failed"
 )
 
 // jobs pairs each unit with the unit that is enabled or active if the job is turned on.
 var jobs = []struct{ unit, trigger string }{
 	{BackupUnit, backupTimer},
 	{autoUnsealUnit, autoUnsealUnit}, // OpenBao's unit wants it
+	{"omen-audit-log.service", "omen-audit-log.timer"},
 	{StatusUnit, statusTimer},
 }
 
@@ -56,31 +60,38 @@ func Failed(ctx context.Context) (units []string, err error) {
 		byName[state.Name] = state
 	}
 	for _, job := range jobs {
-		if isTurnedOn(byName[job.trigger]) && hasFailed(byName[job.unit]) {
+		if byName[job.trigger].IsTurnedOn() && hasFailed(byName[job.unit]) {
 			units = append(units, job.unit)
 		}
 	}
 	return units, nil
 }
 
-func isTurnedOn(unit service.State) bool { return unit.Enabled || unit.Active == "active" }
-
 func hasFailed(unit service.State) bool {
 	if unit.Name != StatusUnit {
 		return unit.Active == "failed"
 	}
-	_, err := os.Stat(alertMarker)
-	return err == nil
+	return exists(alertMarker)
 }
 
 // RecordAlert records whether an alert was lost. It does nothing outside [StatusUnit], where another program
 // may have been used.
-func RecordAlert(isLost bool) error {
+func RecordAlert(isLost bool) error { return record(alertMarker, isLost) }
+
+// RecordHeartbeat is like [RecordAlert], for the heartbeat.
+func RecordHeartbeat(isLost bool) error { return record(heartbeatMarker, isLost) }
+
+func record(marker string, isLost bool) error {
 	switch {
 	case !IsStatusUnit():
 		return nil
 	case isLost:
-		return safefs.WriteFile(alertMarker, nil, 0o644)
+		return safefs.WriteFile(marker, nil, 0o644)
 	}
-	return safefs.IgnoreNotExist(os.Remove(alertMarker))
+	return safefs.IgnoreNotExist(os.Remove(marker))
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }

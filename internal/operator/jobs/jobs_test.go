@@ -41,4 +41,7 @@ func TestOnlyJobsThatAreTurnedOnFail(t *testing.T) {
 	want("omen-backup.service", StatusUnit)
 	must.OK(t, RecordAlert(false))
 	want("omen-backup.service")
+
+	systemd.SetUnit("omen-audit-log.timer", systemdtest.Properties{"ActiveState": "active"})
+	want("omen-backup.service", "omen-audit-log.service")
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -42,10 +43,11 @@ var statusGrants = []grant{
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 
-// nodeStatusGrants allow "omen status" to check the nodes of the cluster. OpenBao requires sudo
-// even to read these paths, and serves them only in the root namespace.
+// nodeStatusGrants allow "omen status" to check the nodes of the cluster, and which keys for backups exist.
+// These paths exist only in the root namespace. OpenBao requires sudo even to read those below sys/.
 var nodeStatusGrants = []grant{
 	{"read sudo", "sys/ha-status sys/storage/raft/configuration sys/config/state/sanitized sys/plugins/catalog/auth/+ sys/auth/+", ""},
+	{"list", backup.KeysPath + "/", ""},
 }
 
 // operatorGrants allow all commands except "omen init".

@@ -50,6 +50,8 @@ type Report struct {
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
 	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // keylime:KEY=VALUE settings from the join command
 
+	Backup *Backup `json:"backup,omitempty"`
+
 	// These fields describe the settings from fleet.toml. They name keys, but never contain a value.
 	SettingsDigest   string   `json:"settings_digest,omitempty"`
 	EditedSettings   []string `json:"edited_settings,omitempty"`   // changed by hand
@@ -158,6 +160,7 @@ func (r *Report) Check() error {
 		{"settings", slices.ContainsFunc(r.Settings, Setting.invalid)},
 		{"package_manager", !observedPattern.MatchString(r.PackageManager)},
 		{"programs", r.Programs.invalid()},
+		{"backup", r.Backup.invalid()},
 		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
 	} {
 		if field.invalid {
