@@ -3,7 +3,8 @@
 # Do not start the unit here. It would unseal an OpenBao that an operator has sealed on purpose.
 set -e
 
-if [ -e /var/lib/omen/auto-unseal.json ] && [ -d /run/systemd/system ]; then
+# The reload gives a running site the new units, and the drop-in for openbao.service. It restarts nothing.
+if [ -d /run/systemd/system ] && { [ -e /var/lib/omen/auto-unseal.json ] || [ -d /etc/omen ] || [ -d /etc/openbao ]; }; then
 	# A failed reload must not fail the installation.
 	systemctl --system daemon-reload >/dev/null || true
 fi

@@ -78,7 +78,7 @@ check_server() {
 	! podman container exists "$1" || refuse "Podman already has a container $1"
 }
 
-check_machine() {
+check_keylime_machine() {
 	[ "$(dpkg --print-architecture)" = amd64 ] || die "Keylime's images exist only for amd64" "see \"Install Keylime from source\" in $docs/install.md"
 	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Use Docker Compose\" in $docs/install.md"
 	[ -e /usr/lib/systemd/system-generators/podman-system-generator ] ||
@@ -198,9 +198,10 @@ start_new_servers() {
 run() {
 	exec 9>/run/omen-setup-keylime.lock
 	flock --nonblock 9 || die "another omen-setup is changing Keylime's servers"
-	check_machine
+	check_keylime_machine
 	# No container may inherit the lock.
 	change_servers 9>&-
+	prepare_keylime_backup 9>&-
 }
 
 change_servers() {

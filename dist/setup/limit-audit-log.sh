@@ -1,12 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh
 #
-# omen-audit-log.service runs this file as OpenBao's user, in the directory of the audit log. It rotates audit.log
-# at a tenth of the limit, and deletes the oldest rotated files to stay below the limit. It touches no other file.
+# Usage: limit-audit-log.sh DIRECTORY
+#
+# omen-audit-log.service runs this file as OpenBao's user. It rotates audit.log at a tenth of the limit, and deletes the
+# oldest rotated files to stay below the limit. It touches no other file. The unit's next command creates a missing
+# directory, and makes OpenBao open the next audit.log.
 #
 # OMEN_AUDIT_LOG_MB  the limit. The default is 1024, or a tenth of the file system if that is less.
 set -eu
 umask 077
+[ -d "$1" ] || exit 0
+cd "$1"
 
 case ${OMEN_AUDIT_LOG_MB-} in
 '')
@@ -28,13 +33,6 @@ size() { stat --format=%s "$1" 2>/dev/null || echo 0; }
 rotate() {
 	last=$(list_rotated | tail -n 1 | tr -cd 0-9)
 	mv audit.log "audit-$((${last:-0} + 1)).log"
-}
-
-# reopen_log signals only an OpenBao that has finished its start, because SIGHUP would otherwise end it.
-reopen_log() {
-	systemctl is-active --quiet openbao.service || return 0
-	pid=$(systemctl show --value --property=MainPID openbao.service)
-	[ "$pid" = 0 ] || kill -HUP "$pid"
 }
 
 # delete_oldest leaves room for audit.log to reach its size for rotation.
@@ -61,6 +59,5 @@ if [ -e audit.log ]; then
 	compress || status=1
 	if [ "$(size audit.log)" -ge $((limit / 10)) ]; then rotate; fi
 fi
-if list_rotated | grep -q '\.log$' && [ ! -e audit.log ]; then reopen_log; fi
 delete_oldest
 exit "$status"

@@ -27,7 +27,7 @@ Commands:
   openbao NAME            Start a new OpenBao on this machine
   keylime-servers         Start or update Keylime's servers on this machine
   keylime-agent HOST...   Install or update the Keylime agent on hosts
-  protect                 Turn on alerts and the copy of the nightly backup
+  protect                 Turn on alerts, a heartbeat and the backup's copy
   restore FILE            Bring a lost machine back from its backup
 
 Run "omen-setup COMMAND --help" for details. "man omen-setup" lists the files,
@@ -100,8 +100,24 @@ fetch_image() {
 		die "cannot download $1" "check this machine's connection to ${images%/*}. If the tag does not exist, pass another with --tag"
 }
 
-# A command may create one container, to read an image's files, and one file with a secret.
+# prepare_keylime_backup only warns, because the backup's job reports what it still lacks.
+prepare_keylime_backup() {
+	if ! command -v sqlite3 >/dev/null; then
+		echo "Installing sqlite3, with which the backup copies Keylime's databases."
+		install_package sqlite3 >"$work/log" 2>&1 </dev/null ||
+			echo "omen-setup: WARNING: cannot install the package sqlite3. Until you do, each backup of an SQLite database fails." >&2
+	fi
+	omen job prepare-database || true
+}
+
+install_package() {
+	apt-get -qq update || true # the package may come from a source that still works
+	DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=900 install "$1"
+}
+
+# A command may create one container, to read an image's files, one file with a secret, and the files of a trial.
 clean_up() {
+	[ -z "$has_trial" ] || remove_trial
 	[ -z "$container" ] || podman rm "$container" >/dev/null
 	[ -z "$work" ] || rm -rf "$work"
 	[ -z "$secret_file" ] || rm -f "$secret_file"
@@ -113,7 +129,7 @@ finish() {
 	[ "$status" = 0 ] || echo "omen-setup: the setup is unfinished. To continue, run the same command again." >&2
 }
 
-work='' container='' secret_file='' is_portable='' tag='' chosen_tag='' by_hand=''
+work='' container='' secret_file='' has_trial='' is_portable='' tag='' chosen_tag='' by_hand=''
 case ${1-} in
 openbao | keylime-servers | keylime-agent | protect | restore)
 	# shellcheck source=/dev/null

@@ -1,162 +1,227 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh disable=SC2034,SC2154 # omen-setup.sh shares its variables
-
 # shellcheck source=/dev/null
+
 . "$share/setup/safeguards.sh"
+. "$share/setup/targets.sh"
+. "$share/setup/trials.sh"
 
 by_hand="See \"Set up monitoring and alerts\" in $docs/monitoring.md"
 profile=/etc/profile.d/openbao.sh
 is_portable=yes # it needs only systemd
+program_limits='cannot write to /etc, /usr, /home or /root'
 
 usage() {
 	cat <<END
-Usage: omen-setup protect [--alert PROGRAM] [--copy PROGRAM]
+Usage: omen-setup protect [--alert TARGET] [--copy TARGET] [--heartbeat URL]
 
-Tests your two programs, and gives them to this machine's timers. It also turns
-on whatever the machine lacks, and keeps your own units, tokens and files:
+Turns on whatever this machine lacks, and keeps your own units, tokens and files:
 
   With OpenBao              the nightly backup, the fleet check, the audit log,
                             password logins and the policy bao-admin
   With Keylime's servers    the nightly backup
   With neither              the fleet check
 
-Run it as root, logged in to OpenBao with an administrator's token.
+OpenBao refuses every request that it cannot write to its audit log.
+
+The command saves each option only after a test. It ends by running each job
+once, and exits with 1 if a job cannot do its work. Run it as root, logged in to
+OpenBao with an administrator's token.
 
 Options:
-  --alert PROGRAM   Sends an alert. It gets OMEN_LEVEL, OMEN_KIND, OMEN_HOST and
-                    OMEN_REASON in its environment.
-  --copy PROGRAM    Copies a file of the backup to another machine. It gets the
-                    file's path as its argument.
+  --alert TARGET    Send alerts to a mail address, or by POST to a URL, or run a
+                    program with OMEN_LEVEL, OMEN_KIND, OMEN_HOST and OMEN_REASON
+                    in its environment.
+  --copy TARGET     Copy each file of the backup to the scp target HOST:DIRECTORY,
+                    or run a program with the file's path as its argument.
+  --heartbeat URL   Request this URL after each fleet check, so that an outside
+                    service notices if this machine dies. "none" turns that off.
+
+For a URL with a token, pass "-", and enter the URL on standard input. With two
+such options, the alert's URL comes first.
 
 Example:
-  omen-setup protect --alert /usr/local/bin/omen-alert --copy /usr/local/bin/omen-copy
+  omen-setup protect --alert ops@example.test --copy backup.example.test:omen-backups --heartbeat -
 END
 }
 
 check_arguments() {
-	alert='' copy=''
+	unset alert heartbeat # they would stay exported if the caller had exported them
+	alert='' copy='' heartbeat=''
 	while [ $# != 0 ]; do
 		case $1 in
-		--alert=?*) alert=${1#*=} ;;
-		--copy=?*) copy=${1#*=} ;;
-		--alert | --copy)
-			[ -n "${2-}" ] || die_with_usage
-			if [ "$1" = --alert ]; then alert=$2; else copy=$2; fi
+		--*=*) set_option "${1%%=*}" "${1#*=}" ;;
+		*)
+			set_option "$1" "${2-}"
 			shift
 			;;
-		*) die_with_usage ;;
 		esac
 		shift
 	done
 }
 
-call_bao() { "$@"; }
-
-# others_can_change PATH succeeds if another user owns the path, or may write to it and it lacks the sticky bit.
-others_can_change() {
-	[ -n "$(find -H "$1" -maxdepth 0 \( ! -user root -o ! -perm -1000 \( -perm -0002 -o -perm -0020 ! -group root \) \))" ]
-}
-
-# check_owners PATH ends the command if a user other than root can change the path, or a directory above it.
-check_owners() {
-	part=$1
-	while [ -n "$part" ]; do
-		if others_can_change "$part"; then
-			die "the timers run $1 as root, but another user can change $part" "keep the program in a directory that only root can change, such as /usr/local/bin"
-		fi
-		part=${part%/*}
-	done
-}
-
-# find_program PROGRAM sets program to an absolute path, which needs no quoting anywhere.
-find_program() {
+set_option() {
+	[ -n "$2" ] || die_with_usage
 	case $1 in
-	*[!A-Za-z0-9/._+-]*) die "a program's path may have only letters, digits and the characters /._+-" "put a command with arguments into a script" ;;
-	*/*) program=$1 ;;
-	*) program=$(command -v -- "$1") || die "$1 is not in PATH" ;;
+	--alert) alert=$2 ;;
+	--copy) copy=$2 ;;
+	--heartbeat) heartbeat=$2 ;;
+	*) die_with_usage ;;
 	esac
-	program=$(realpath --canonicalize-missing --no-symlinks -- "$program")
-	case $program in *[!A-Za-z0-9/._+-]*) die "the path of $1 may have only letters, digits and the characters /._+-" ;; esac
-	[ -f "$program" ] || die "$program is not a file"
-	[ -x "$program" ] || die "$program is not executable"
-	check_owners "$program"
-	check_owners "$(realpath "$program")"
 }
+
+find_targets() {
+	if [ -n "$alert" ]; then
+		find_alert_target "$alert"
+		alert=$target
+	fi
+	if [ -n "$heartbeat" ]; then
+		find_heartbeat_target "$heartbeat"
+		heartbeat=$target
+	fi
+	if [ -n "$copy" ]; then
+		find_copy_target "$copy"
+		copy=$target
+	fi
+}
+
+call_bao() { "$@"; }
 
 check_machine() {
 	if systemctl is-enabled --quiet openbao.service 2>/dev/null; then
-		runs_openbao || die "openbao.service is enabled, but does not run" "start and unseal OpenBao, and run the same command again"
+		systemctl is-active --quiet openbao.service ||
+			die "openbao.service is enabled, but does not run" "start and unseal OpenBao, and run the same command again"
 	fi
+	describe_machine
 	has_backup=true has_fleet_check=true
-	if runs_openbao; then
+	if $runs_openbao; then
 		has_raft || has_backup=false
-	elif has_keylime_servers; then
+	elif $runs_keylime; then
 		has_fleet_check=false
 	else
 		has_backup=false
 	fi
-	[ -z "$copy" ] || $has_backup || die "this machine has no backup to copy" "the backup needs openbao.service with Raft storage, or Keylime's servers. Leave out --copy"
-	if $has_backup; then check_unit omen-backup.service "$backup_settings"; fi
-	if $has_fleet_check; then check_unit omen-status.service "$status_settings"; fi
+	[ -z "$copy" ] || $has_backup || die "this machine has no backup to copy" "the backup needs OpenBao with Raft storage, or Keylime's servers. Leave out --copy"
+	[ "${heartbeat:-none}" = none ] || $has_fleet_check ||
+		die "this machine has no fleet check, which would send the heartbeat" "the check on OpenBao's machine watches this one. Leave out --heartbeat"
+	if $has_backup && [ -n "$alert$copy" ]; then check_unit omen-backup.service "$backup_settings"; fi
+	if $has_fleet_check && [ -n "$alert$heartbeat" ]; then check_unit omen-status.service "$status_settings"; fi
 }
 
-# check_unit UNIT FILE refuses a site's own unit that would never see the programs.
+# check_unit UNIT FILE refuses a site's own unit that would never see the settings.
 check_unit() {
-	[ -z "$alert$copy" ] || systemctl show --property=EnvironmentFiles "$1" | grep -qF "=$2 " ||
+	systemctl show --property=EnvironmentFiles "$1" | grep -qF "=$2 " ||
 		die "$1 is masked, or is your own unit and does not read $2" "to see the unit, run: systemctl cat $1"
 }
 
-# set_variable FILE NAME VALUE keeps the file's other lines.
+# print_with_variable FILE NAME VALUE keeps the file's other lines.
+print_with_variable() {
+	awk "!/^[ \t]*$2[ \t]*=/" "$1"
+	printf '%s=%s\n' "$2" "$3"
+}
+
+# set_variable FILE NAME VALUE
 set_variable() {
-	awk "!/^[ \t]*$2[ \t]*=/" "$1" >"$work/settings"
-	printf '%s=%s\n' "$2" "$3" >>"$work/settings"
+	print_with_variable "$@" >"$work/settings"
 	rewrite "$1" <"$work/settings"
 }
 
-# set_alert tests the program with the limits of the timers' units, which a test in root's shell would miss.
-set_alert() {
-	echo "Sending a test alert."
-	systemd-run --quiet --collect --unit=omen-alert-test --service-type=oneshot \
-		--property=TimeoutStartSec=30 --property=KillMode=process --property=ProtectSystem=full --property=ProtectHome=read-only \
-		--setenv=OMEN_LEVEL=warning --setenv=OMEN_KIND=test --setenv=OMEN_HOST="$(uname -n)" --setenv=OMEN_CERTIFICATE= \
-		--setenv=OMEN_REASON='omen-setup protect has sent this test' "$alert" ||
-		die "the alert program $alert has failed, and was not saved" \
-			"it has 30 seconds, and cannot write to /etc, /usr, /home or /root. For its output, run: journalctl -u omen-alert-test.service"
-	if $has_backup; then set_variable "$backup_settings" OMEN_ALERT "$alert"; fi
-	if $has_fleet_check; then set_variable "$status_settings" OMEN_ALERT "$alert"; fi
-	echo "The alert program has succeeded. Check that the alert has reached you."
+# save_target NAME TARGET VARIABLE FILE... saves a target in the files. A URL goes to /etc/omen/NAME.url.
+save_target() {
+	url_file=/etc/omen/$1.url value=$2 variable=$3
+	if [ -e "$trial/$1.url" ]; then
+		put 0600 "$url_file" <"$trial/$1.url"
+		value=url-file:$url_file
+	fi
+	shift 3
+	for file; do set_variable "$file" "$variable" "$value"; done
+	grep -qsF "url-file:$url_file" "$status_settings" "$backup_settings" || rm -f "$url_file"
 }
 
-# set_copy tests the program with a real backup.
+# die_after_trial MESSAGE [HINT]
+die_after_trial() {
+	print_output
+	die "$@"
+}
+
+set_alert() {
+	set --
+	if $has_fleet_check; then set -- "$status_settings"; fi
+	if $has_backup; then set -- "$@" "$backup_settings"; fi
+	echo "Sending a test alert."
+	if ! try_alert "$alert" "$1"; then
+		case $alert in
+		/*) die_after_trial "the alert program $alert has failed, and was not saved" "it has 30 seconds, and $program_limits" ;;
+		*) die_after_trial "the test alert has failed, so its target was not saved" ;;
+		esac
+	fi
+	save_target alert "$alert" OMEN_ALERT "$@"
+	rm -f "$lost_alert"
+	echo "The test alert was sent. Check that it has reached you."
+}
+
+set_heartbeat() {
+	if [ "$heartbeat" != none ]; then
+		echo "Sending a heartbeat."
+		try_heartbeat "$heartbeat" || die_after_trial "the heartbeat has failed, so its URL was not saved"
+	fi
+	save_target heartbeat "$heartbeat" OMEN_HEARTBEAT "$status_settings"
+	rm -f "$lost_heartbeat"
+}
+
+# set_copy tests the target with a real backup.
 set_copy() {
 	echo "Taking a backup, and copying it."
-	cp "$backup_settings" "$work/backup.env"
-	set_variable "$backup_settings" OMEN_BACKUP_COPY "$copy"
-	systemctl reset-failed omen-backup.service 2>/dev/null || true # fails if the unit has never run
-	if ! systemctl start omen-backup.service 2>/dev/null; then
-		rewrite "$backup_settings" <"$work/backup.env"
-		die "the backup or its copy has failed, so $copy was not saved" \
-			"the program cannot write to /etc, /usr, /home or /root. For the cause, run: journalctl -u omen-backup.service"
+	print_with_variable "$backup_settings" OMEN_BACKUP_COPY "$copy" >"$work/trial.env"
+	if ! try_backup "$work/trial.env"; then
+		report_failure "the backup or its copy has failed, so $copy was not saved"
+		case $copy in /*) echo "omen-setup: hint: the program $program_limits" >&2 ;; esac
+		return
 	fi
-	echo "The copy program has succeeded. Check that the other machine has the newest files of /var/lib/omen-backup."
+	set_variable "$backup_settings" OMEN_BACKUP_COPY "$copy"
+	echo "The backup was copied. Check that the other machine has the newest files of /var/lib/omen-backup."
+}
+
+# report_failure MESSAGE lets the remaining jobs run.
+report_failure() {
+	print_output
+	echo "omen-setup: error: $1. For its whole log, run: journalctl -u $started_unit" >&2
+	has_failed=true
+}
+
+is_on() { case "$enabled_timers " in *" $1 "*) ;; *) false ;; esac }
+
+# run_jobs runs the fleet check last, because it reports the failures of the other jobs.
+run_jobs() {
+	has_failed=false
+	if is_on omen-audit-log.timer; then
+		run_job omen-audit-log.service || report_failure "the audit log's job has failed"
+	fi
+	if [ -n "$copy" ]; then
+		set_copy
+	elif is_on omen-backup.timer; then
+		echo "Taking a backup."
+		run_job omen-backup.service || report_failure "the backup has failed"
+	fi
+	if is_on omen-status.timer; then
+		echo "Running the fleet check."
+		try_fleet_check || report_failure "the fleet check cannot do its work"
+	fi
+	! $has_failed || exit 1
+	echo "Each job has done its work."
 }
 
 run() {
 	exec 9>/run/omen-setup.lock
 	flock --nonblock 9 || die "another omen-setup is running"
-	if [ -n "$alert" ]; then
-		find_program "$alert"
-		alert=$program
-	fi
-	if [ -n "$copy" ]; then
-		find_program "$copy"
-		copy=$program
-	fi
+	begin_trial
+	find_targets
 	# sudo drops the variables of the profile.
-	# shellcheck source=/dev/null
 	if [ -z "${BAO_ADDR-}${VAULT_ADDR-}" ] && [ -e "$profile" ]; then . "$profile"; fi
 	check_machine
 	enable_safeguards
+	if $has_backup && $runs_keylime; then prepare_keylime_backup; fi
 	[ -z "$alert" ] || set_alert
-	[ -z "$copy" ] || set_copy
+	if [ -n "$heartbeat" ] && $has_fleet_check; then set_heartbeat; fi
+	run_jobs
 }

@@ -3,10 +3,13 @@
 # shellcheck source=/dev/null
 #
 # "omen restore" checks the backup and puts its files back. This file installs Keylime and turns on the timers, with
-# the functions of the other commands. It reads their files only where it needs them, because their names overlap.
+# the functions of the other commands.
 
-restore_by_hand="See \"Restore by hand\" in $docs/outages.md"
-by_hand=$restore_by_hand
+. "$share/setup/openbao.sh"
+. "$share/setup/keylime-servers.sh"
+
+by_hand="See \"Restore by hand\" in $docs/outages.md"
+tag='' # the backup names the tag, so this command takes no --tag
 keylime_marker=/var/lib/omen-restore/keylime-installed
 
 usage() {
@@ -76,9 +79,8 @@ check_openbao_package() {
 }
 
 check_keylime() {
-	. "$share/setup/keylime-servers.sh"
-	by_hand=$restore_by_hand tag=$(fact tag)
-	check_machine
+	tag=$(fact tag)
+	check_keylime_machine
 	fetch_images
 }
 
@@ -93,8 +95,6 @@ check_new_machine() {
 
 # configure_openbao gives a plain snapshot those files of "omen-setup openbao" that the operator has not put back.
 configure_openbao() {
-	. "$share/setup/openbao.sh"
-	by_hand=$restore_by_hand
 	if has_packaged_config || has_own_config; then
 		name=${name:-$(name_in "$config")}
 		[ -n "$name" ] || die "a plain snapshot lacks OpenBao's configuration" \
@@ -112,8 +112,7 @@ configure_openbao() {
 # because without its certificates the verifier would give up on every host.
 restore_keylime() {
 	if [ -n "$(fact tag)" ] && [ ! -e "$keylime_marker" ]; then
-		. "$share/setup/keylime-servers.sh"
-		by_hand=$restore_by_hand tag=$(fact tag)
+		tag=$(fact tag)
 		install_servers
 		start_servers
 		stop_servers
@@ -123,8 +122,8 @@ restore_keylime() {
 	systemctl daemon-reload
 }
 
-# call_restored_bao PROGRAM ARGUMENT... runs a program with the login that the operator has entered.
-call_restored_bao() {
+# call_bao PROGRAM ARGUMENT... runs a program with the login that the operator has entered.
+call_bao() {
 	if is_fact has_openbao; then
 		env -i HOME="$HOME" PATH="$PATH" BAO_ADDR="https://127.0.0.1:$(fact port)" BAO_TLS_SERVER_NAME="$(fact server_name)" \
 			BAO_CACERT="$(fact ca_file)" BAO_CONFIG_PATH=/dev/null BAO_TOKEN_PATH="$login_file" "$@"
@@ -138,8 +137,6 @@ call_as_site() { env -i PATH="$PATH" sh -c '. /etc/profile.d/openbao.sh && exec 
 
 # keep_login makes a restored profile name the file with root's login, unless it names one.
 keep_login() {
-	. "$share/setup/openbao.sh"
-	by_hand=$restore_by_hand
 	if [ ! -e "$profile" ]; then
 		echo "To use root's login, set BAO_TOKEN_PATH=$login_file, besides your BAO_ADDR and BAO_CACERT."
 	elif ! grep -q BAO_TOKEN_PATH "$profile"; then
@@ -148,11 +145,10 @@ keep_login() {
 }
 
 restore_safeguards() {
-	. "$share/setup/safeguards.sh"
-	# shellcheck disable=SC2317 # enable_safeguards calls it
-	call_bao() { call_restored_bao "$@"; }
+	# Keylime's servers may not be installed yet, so the backup says what this machine runs.
+	runs_openbao=$(fact has_openbao) runs_keylime=$(fact has_keylime)
 	# New settings of the timers get the site's address, and not the loopback address of this command.
-	if is_fact has_openbao && [ -e /etc/profile.d/openbao.sh ]; then
+	if is_fact has_openbao && [ -e "$profile" ]; then
 		[ -d /etc/omen ] || install -d -m 0700 /etc/omen
 		store_connection call_as_site "$status_settings"
 		store_connection call_as_site "$backup_settings"
@@ -191,6 +187,6 @@ run() {
 	if is_fact has_openbao; then keep_login; fi
 	restore_keylime
 	restore_safeguards
-	call_restored_bao omen restore finish
+	call_bao omen restore finish
 	print_next_steps
 }

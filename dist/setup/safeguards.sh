@@ -9,10 +9,14 @@ audit_directory=/var/log/openbao
 audit_comment='# omen-setup has added this audit device, and omen-audit-log.timer limits the size of its log.'
 status_settings=/etc/omen/status.env
 backup_settings=/etc/omen/backup.env
+enabled_timers=
 
-runs_openbao() { systemctl is-active --quiet openbao.service; }
-
-has_keylime_servers() { systemctl cat keylime_verifier.service >/dev/null 2>&1 || systemctl cat keylime_registrar.service >/dev/null 2>&1; }
+# describe_machine sets runs_openbao and runs_keylime. It asks omen, whose backup and status use the same answer.
+describe_machine() {
+	omen job describe >"$work/machine" || die "cannot find out what this machine runs"
+	runs_openbao=$(sed -n 's/^runs_openbao=//p' "$work/machine")
+	runs_keylime=$(sed -n 's/^runs_keylime=//p' "$work/machine")
+}
 
 # rewrite FILE replaces the content of a site's file. It keeps the mode, and a symlink.
 rewrite() { put "$(stat --dereference --format=%a "$1")" "$(realpath "$1")"; }
@@ -69,10 +73,14 @@ print_connection() {
 # store_connection CALL FILE keeps an existing file.
 store_connection() { [ -e "$2" ] || print_connection "$1" | put 0600 "$2"; }
 
+# enable_timer TIMER adds the timer to enabled_timers.
 enable_timer() {
 	case $(systemctl is-enabled "$1" 2>/dev/null) in
 	masked*) echo "$1 is masked, and stays off." ;;
-	*) systemctl enable --now --quiet "$1" ;;
+	*)
+		systemctl enable --now --quiet "$1"
+		enabled_timers="$enabled_timers $1"
+		;;
 	esac
 }
 
@@ -95,7 +103,7 @@ has_raft() {
 }
 
 enable_backup() {
-	if runs_openbao; then
+	if $runs_openbao; then
 		store_policy call_root_bao omen-backup "$share/backup/omen-backup.hcl"
 		store_token call_root_bao /etc/omen/backup.token -policy=omen-backup
 		store_connection call_root_bao "$backup_settings"
@@ -169,6 +177,10 @@ enable_audit_log() {
 		echo "OpenBao keeps the audit log that it has. Omen does not limit the size of that log."
 		return
 	fi
+	if ! systemctl is-active --quiet openbao.service; then
+		echo "OpenBao gets no audit log from Omen, because it does not run as openbao.service. Add an audit device yourself."
+		return
+	fi
 	if [ ! -f "$openbao_config" ]; then
 		echo "OpenBao has no audit log, because its configuration is not in $openbao_config. Add an audit device yourself."
 		return
@@ -186,9 +198,10 @@ enable_audit_log() {
 	enable_size_limit
 }
 
+# enable_safeguards needs runs_openbao and runs_keylime.
 enable_safeguards() {
 	[ -d /etc/omen ] || install -d -m 0700 /etc/omen
-	if runs_openbao; then
+	if $runs_openbao; then
 		echo "Turning on the audit log, password logins, the fleet check and the nightly backup."
 		enable_audit_log
 		enable_logins
@@ -198,7 +211,7 @@ enable_safeguards() {
 		else
 			echo "The backup stays off, because it needs Raft storage. See \"Back up without Raft\" in $docs/outages.md"
 		fi
-	elif has_keylime_servers; then
+	elif $runs_keylime; then
 		echo "Turning on the nightly backup of Keylime's servers."
 		enable_backup
 	else

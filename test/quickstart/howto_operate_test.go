@@ -129,20 +129,22 @@ func (f *operatedFleet) checkProductionPage(t *testing.T) {
 }
 
 func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
-	// The page requires node_exporter's directory, and a mail command. This command records what it would send.
+	// The page requires node_exporter's directory, and a way to send mail. These programs record what they would send.
 	for _, h := range []*debianHost{f.bao, f.web3, f.web4} {
-		h.WriteFile("/usr/bin/mail", "#!/bin/sh\n{ echo \"$@\"; cat; } >>/var/tmp/mail\n")
-		h.mustRun("chmod 0755 /usr/bin/mail && mkdir -p /var/lib/prometheus/node-exporter")
+		h.writeProgram("/usr/bin/mail", recordingSendmail)
+		h.mustRun("mkdir -p /var/lib/prometheus/node-exporter")
 	}
+	f.bao.writeProgram("/usr/sbin/sendmail", recordingSendmail)
 
-	f.runHowTo(t, "docs/monitoring.md#set-up-monitoring-and-alerts", nil)
+	f.run(t, page{path: "docs/monitoring.md#set-up-monitoring-and-alerts", values: map[string]string{"HEARTBEAT_URL": serveMonitor(f.web3)}})
+	f.web3.runAndMatch("0", "cat "+monitorLog, urlToken)
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
 
-	f.bao.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: bao root$", "^warning test")
+	f.bao.runAndMatch("0", "cat /var/tmp/mail", "^Subject: omen: bao$", "^warning test")
 	f.bao.mustRun("! grep fleet /var/tmp/mail && omen quarantine --yes web4")
-	f.bao.runAndMatch("0", "! systemctl start omen-status.service && cat /var/tmp/mail", "^warning fleet : web4 .*quarantined")
-	f.bao.runAndMatch("0", "BAO_ADDR=https://127.0.0.1:1 omen status --alert /usr/local/bin/omen-alert; cat /var/tmp/mail", "^critical fleet")
+	f.bao.runAndMatch("0", "! systemctl start omen-status.service && cat /var/tmp/mail", "^warning fleet on bao", "^web4 .*quarantined")
+	f.bao.runAndMatch("0", "BAO_ADDR=https://127.0.0.1:1 omen status --alert ops@example.test; cat /var/tmp/mail", "^critical fleet")
 	f.bao.mustRun("omen enable --yes web4")
 }
 

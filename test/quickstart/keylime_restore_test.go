@@ -81,8 +81,7 @@ func TestRestoreOfSeparateMachines(t *testing.T) {
 	s := &lossSite{separateSite: newSeparateSite(t)}
 	s.attestNewSite()
 	s.useSite()
-	s.giveSitePrograms(s.servers.debianHost)
-	s.follow("docs/outages.md#back-up-keylimes-machine")
+	s.protectKeylimeMachine()
 	s.saveBackups(s.servers.debianHost, s.debianHost)
 	s.rebootNode(func() { s.destroy(s.servers.debianHost) })
 
@@ -143,6 +142,29 @@ omen-setup keylime-agent node2 && omen apply --yes --package omen-agent_*_amd64.
 	s.mustRun("bao write auth/userpass/users/grace password=correct-horse token_policies=bao-admin")
 	s.giveSitePrograms(s.debianHost)
 	s.mustRun("omen-setup protect --alert /usr/local/bin/omen-alert --copy /usr/local/bin/omen-copy")
+}
+
+// protectKeylimeMachine follows the guide, with the machine itself as the copy's target. "omen status" on bao must
+// follow the backup's state. The machine ends up with programs, because no backup has its SSH key.
+func (s *lossSite) protectKeylimeMachine() {
+	h := s.servers.debianHost
+	s.waitForMessage("omen status", "note: keylime: Keylime's servers have no backup")
+	h.writeProgram("/usr/sbin/sendmail", recordingSendmail)
+	h.mustRun("echo 127.0.0.1 backup.example.test >>/etc/hosts && ssh-keyscan backup.example.test >>.ssh/known_hosts && " +
+		"ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519 && { echo; cat .ssh/id_ed25519.pub; } >>.ssh/authorized_keys")
+	s.follow("docs/outages.md#back-up-keylimes-machine")
+	h.expect(0, `ls omen-backups && sqlite3 "$(podman volume inspect --format '{{.Mountpoint}}' keylime)/cv_data.sqlite" 'PRAGMA journal_mode'`, `\.zip$`, "^wal$")
+
+	const asTimer = "BAO_TOKEN_PATH=/etc/omen/status.token omen status"
+	h.mustRun("mv .ssh/id_ed25519 lost-key && ! systemctl start omen-backup.service && omen-agent report")
+	s.expect(10, asTimer, "^keylime +problem +The last backup of Keylime's servers has failed")
+	s.mustRun("bao delete omen-backup/keys/" + h.mustRun(`sed 's/.*"key_id":"\([^"]*\)".*/\1/' /etc/omen/backup.json`))
+	s.expect(10, asTimer, "^keylime +problem +OpenBao no longer has the key")
+
+	s.giveSitePrograms(h)
+	h.writePrivateFile("/run/token", s.rootToken)
+	h.mustRun(guideAddress + "BAO_CACERT=/etc/openbao-ca.pem BAO_TOKEN_PATH=/run/token omen-setup protect --alert omen-alert --copy omen-copy && rm /run/token")
+	s.waitForSuccess(asTimer + " >status && ! grep keylime: status")
 }
 
 func (s *lossSite) giveSitePrograms(h *debianHost) {

@@ -11,8 +11,10 @@ import (
 
 const (
 	recordingAlert = "#!/bin/sh\necho \"$OMEN_LEVEL $OMEN_KIND $OMEN_REASON\" >>/var/tmp/alerts\n"
-	runFleetCheck  = "systemctl reset-failed && systemctl start omen-status.service"
-	timersAreOn    = "for timer in omen-backup omen-status omen-audit-log; do systemctl is-active $timer.timer; done | xargs"
+	// recordingSendmail stands for a mail server, which the test hosts lack.
+	recordingSendmail = "#!/bin/sh\n{ echo \"$@\"; cat; } >>/var/tmp/mail\n"
+	runFleetCheck     = "systemctl reset-failed && systemctl start omen-status.service"
+	timersAreOn       = "for timer in omen-backup omen-status omen-audit-log; do systemctl is-active $timer.timer; done | xargs"
 )
 
 func safeSitePage() page {
@@ -45,30 +47,87 @@ func TestNewSiteCanBeLeftAlone(t *testing.T) {
 	g.close()
 	bao.waitForMessage("omen status", "1 of 1 host is healthy")
 	bao.expect(0, staysQuiet)
-	bao.expect(0, "omen status", "^note: No backup of this machine is copied", "^note: Auto-unseal is off")
+	bao.expect(0, "omen status", "^note: No backup of this machine is copied", "^note: Auto-unseal is off", "^note: Nothing watches this machine")
 
-	// web3 doubles as the machine that stores the backups.
-	g.web.mustRun("mkdir omen-backups")
+	// web3 doubles as the machine that stores the backups, and as the outside monitor.
+	heartbeatURL := serveMonitor(g.web)
 	bao.mustRun("echo " + hostAddress("web3") + " backup.example.test >>/etc/hosts && ssh-keyscan backup.example.test >>.ssh/known_hosts")
 	bao.mustRun("cp tpm-roots.pem vendor.pem")
-	bao.writeProgram("/usr/local/bin/omen-copy", "")
+	bao.writeProgram("/usr/sbin/sendmail", recordingSendmail)
 	bao.useSoftwareTPMForAutoUnseal()
 	p := safeSitePage()
 	p.values["UNSEAL_KEY"] = g.secrets[0]
+	p.values["HEARTBEAT_URL"] = heartbeatURL
 	runPage(t, g.tools.Module, p, bao)
-	g.web.expect(0, "ls omen-backups", `\.snap$`)
-	bao.expect(0, "cat /var/tmp/alerts", `\Awarning test .*\n\z`)
-	bao.expect(0, "omen status >status && ! grep -iE 'alert|backup|auto-unseal' status")
+	g.web.expect(0, "ls omen-backups", `\.snap$`, `\.zip$`)
+	g.web.expect(0, "grep -c 'GET /ping/"+urlToken+"' "+monitorLog, "^2$") // the test, and the fleet check
+	bao.expect(0, "grep -E '^(-i|warning|critical)' /var/tmp/mail", `\A-i -- ops@example.test\nwarning test .*\n?\z`)
+	bao.expect(0, "omen backup decrypt $(ls /var/lib/omen-backup/*.zip | tail -n 1) | tar -xO machine/etc/omen/backup.env", "^OMEN_BACKUP_COPY=backup.example.test:omen-backups$")
+	bao.expect(0, "omen status >status && ! grep -iE 'alert|backup|heartbeat|auto-unseal' status")
 	if files := g.filesWithSecrets(); files != "" {
 		t.Errorf("files with secrets:\n%s", files)
 	}
 
+	checkAlertsByURL(bao, g.web, heartbeatURL)
+	checkInterruptedCopyTest(bao)
+	bao.mustRun("omen-setup protect --alert omen-alert")
 	checkAuditLogLimit(bao)
+	checkLostAuditLog(bao, g.web)
 
 	bao.mustRun("omen remove --yes web3")
 	bao.expect(0, "! { "+runFleetCheck+"; } && cat /var/tmp/alerts", "^warning fleet .*OpenBao has no hosts")
 	bao.mustRun("bao auth disable tpm")
 	bao.expect(0, "! { "+runFleetCheck+"; } && cat /var/tmp/alerts", "^warning fleet .*is not mounted")
+}
+
+const (
+	urlToken   = "token-4f9a"
+	monitorLog = "/var/log/nginx/monitor.log"
+)
+
+// serveMonitor makes nginx accept and log heartbeats and alerts, and returns the heartbeat's URL.
+func serveMonitor(h *debianHost) string {
+	h.WriteFile("/etc/nginx/conf.d/monitor.conf", "server { listen 8099; access_log "+monitorLog+"; location /gone { return 404; } location / { return 200; } }\n")
+	h.mustRun("systemctl reload nginx")
+	h.waitForMessage("curl -sf http://127.0.0.1:8099/ && echo ready", "ready")
+	return "http://" + hostAddress(h.name) + ":8099/ping/" + urlToken
+}
+
+// checkAlertsByURL fills the disk of the backups, which both jobs must report.
+func checkAlertsByURL(bao, monitor *debianHost, heartbeatURL string) {
+	bao.t.Helper()
+	alertURL := strings.Replace(heartbeatURL, "/ping/", "/topic/", 1)
+	bao.expect(1, "omen-setup protect --alert "+strings.Replace(heartbeatURL, "/ping/", "/gone/", 1), "HTTP 404", "was not saved")
+	bao.expect(0, "echo "+alertURL+" | omen-setup protect --alert -")
+	monitor.mustRun(": >" + monitorLog)
+	bao.mustRun("mount -t tmpfs -o size=1m,mode=0700 none /var/lib/omen-backup && ! cat /dev/zero >/var/lib/omen-backup/filler")
+	bao.expect(10, "omen status", "are free on the disk of /var/lib/omen-backup")
+	bao.expect(1, "omen-setup protect", "no space left on device", "the backup has failed", "The fleet check works, and has findings")
+	monitor.expect(0, "grep -oE '(GET|POST) /[a-z]+' "+monitorLog+" | xargs", "^POST /topic POST /topic GET /ping$")
+	bao.mustRun("umount /var/lib/omen-backup")
+	bao.expect(0, "omen-setup protect")
+	bao.expect(0, "{ journalctl --output=export; systemctl show 'omen-*' --all; } | grep -ac "+urlToken+"; grep -rl "+urlToken+" /etc /run/omen* /var/tmp /var/lib/omen* | sort | xargs",
+		"^0$", "^/etc/omen/alert.url /etc/omen/heartbeat.url$")
+}
+
+// checkInterruptedCopyTest kills omen-setup during its test of a program, which no later backup may use.
+func checkInterruptedCopyTest(bao *debianHost) {
+	bao.t.Helper()
+	bao.writeProgram("/usr/local/bin/interrupts", "#!/bin/sh\ntouch /var/tmp/interrupted\nkill -KILL $(cat /var/tmp/setup.pid) || true\n")
+	bao.expect(0, "sh -c 'echo $$ >/var/tmp/setup.pid; exec omen-setup protect --copy interrupts'; test -e /var/tmp/interrupted")
+	bao.waitForMessage("systemctl is-active omen-backup.service; true", "inactive")
+	bao.expect(0, "rm /var/tmp/interrupted && systemctl start omen-backup.service && test ! -e /var/tmp/interrupted && ! grep interrupts /etc/omen/backup.env")
+}
+
+// checkLostAuditLog deletes the log's directory while OpenBao runs, and while it is stopped. It needs auto-unseal.
+func checkLostAuditLog(bao, host *debianHost) {
+	bao.t.Helper()
+	const isLogging = "bao policy read omen-status >/dev/null; grep -q sys/policies/acl/omen-status /var/log/openbao/audit.log && stat -c '%U:%G %a' /var/log/openbao"
+	bao.mustRun("chgrp adm /var/log/openbao && chmod 0750 /var/log/openbao && systemctl start omen-audit-log.service && rm -r /var/log/openbao")
+	bao.waitForMessage(isLogging, "openbao:adm 750")
+	bao.mustRun("systemctl stop omen-audit-log.timer omen-audit-log.service openbao.service && rm -r /var/log/openbao && systemctl start openbao.service")
+	bao.waitForMessage(isLogging, "openbao:adm 750")
+	host.mustRun("omen-agent renew")
 }
 
 // checkAuditLogLimit makes OpenBao log several times its limit, and leaves the rest to the timer.
@@ -157,10 +216,12 @@ func TestProtectKeepsWhatSiteHas(t *testing.T) {
 	// Keylime's own machine gets only the backup, and needs no bao.
 	web := g.web
 	web.mustRun("dpkg -i packages/omen_*_amd64.deb")
-	web.WriteFile("/etc/systemd/system/keylime_verifier.service", "[Service]\nExecStart=/bin/true\n")
+	web.WriteFile("/etc/systemd/system/keylime-verifier.service", "[Service]\nExecStart=/bin/true\n[Install]\nWantedBy=multi-user.target\n")
+	web.mustRun("systemctl enable keylime-verifier.service")
 	web.WriteFile("/root/openbao-ca.pem", bao.mustRun(`cat "$BAO_CACERT"`))
 	web.writePrivateFile("/root/.vault-token", g.secrets[1])
 	web.writeProgram("/usr/local/bin/omen-alert", recordingAlert)
-	web.expect(0, guideAddress+"BAO_CACERT=openbao-ca.pem omen-setup protect --alert omen-alert && cat /etc/omen/*.env", `^OMEN_ALERT=`)
+	web.expect(1, guideAddress+"BAO_CACERT=openbao-ca.pem omen-setup protect --alert omen-alert", "cv_data.sqlite does not exist", "the backup has failed")
+	web.expect(0, "cat /etc/omen/*.env /var/tmp/alerts", `^OMEN_ALERT=`, "^critical backup")
 	web.expect(0, timersAreOn+" && ! ls /etc/omen/*.token", "^active inactive inactive$")
 }
