@@ -133,6 +133,8 @@ install_servers() {
 	echo "Installing the configuration and the units."
 	copy_configuration
 	write_server_files
+	# Both units would otherwise create the volume at once, and one of them could fail.
+	podman volume exists keylime || podman volume create keylime >/dev/null
 }
 
 servers_respond() { "$tenant" -c cvlist >"$work/log" 2>&1 && "$tenant" -c reglist >"$work/log" 2>&1; }
