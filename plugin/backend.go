@@ -19,6 +19,7 @@ import (
 	"github.com/openbao/openbao/sdk/v2/logical"
 
 	"funlab.casa/omen/attest"
+	"funlab.casa/omen/internal/shared/restoregap"
 	"funlab.casa/omen/internal/util/pluginserver"
 )
 
@@ -53,7 +54,11 @@ type backend struct {
 	loginWriter  batchWriter
 	reportWriter batchWriter
 
-	writeTimeout time.Duration
+	fleetFileMu sync.Mutex // serializes the reads and writes of the fleet file's parts
+	changes     changeTracker
+
+	writeTimeout       time.Duration
+	pendingRestoreFile string
 
 	backlog       backlogDetector
 	loginLimiter  limiter // limits concurrent challenges and logins
@@ -130,6 +135,8 @@ func newBackend(mountUUID string) (*backend, error) {
 		listLocks:  locksutil.CreateLocks(),
 		lastTidy:   start,
 
+		pendingRestoreFile: restoregap.PendingFile,
+
 		writeTimeout:  writeTimeout,
 		loginLimiter:  limiter{freeSlots: maxConcurrentLogins},
 		reportLimiter: limiter{freeSlots: maxBatchSize},
@@ -168,6 +175,7 @@ func (b *backend) paths() []*framework.Path {
 		b.pathBaselineList(), b.pathBaseline(), b.pathBaselinePromote(),
 		b.pathVerdict(),
 		b.pathNewJoinDocument(), b.pathJoinDocumentList(), b.pathJoinDocument(), b.pathJoin(), b.pathFleet(),
+		b.pathFleetFile(), b.pathChanges(), b.pathRestores(),
 		b.pathStatistics(), b.pathTidy(),
 	}
 }
@@ -202,6 +210,9 @@ func (b *backend) HandleRequest(ctx context.Context, req *logical.Request) (resp
 	resp, err = b.Backend.HandleRequest(ctx, req)
 	if err == nil && resp.IsError() && fromHost {
 		return nil, b.clientError(req, attest.Refuse(attest.RuleSyntax, "%v", resp.Error()))
+	}
+	if err == nil && !resp.IsError() && isOperatorsChange(req) {
+		b.noteChange(ctx, req.Storage)
 	}
 	if resp != nil && reflect.ValueOf(*resp).IsZero() {
 		return nil, err // drop an empty response; see responseForWrite

@@ -19,6 +19,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/attest/verify"
+	"funlab.casa/omen/internal/shared/restoregap"
 	"funlab.casa/omen/internal/testutil/attacker"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/wait"
@@ -39,7 +40,11 @@ var comparersByPrefix = map[string]func(*fleetFixture, string, any) bool{
 	certPrefix: matchesStored[hostRef], serialPrefix: matchesStored[hostRef], pinPrefix: matchesStored[pinRecord], akPrefix: matchesStored[tpmRef],
 	tombstonePrefix: matchesStored[tombstone], ticketPrefix: matchesStored[ticket], pendingPrefix: matchesStored[pendingTPM],
 	baselinePrefix: matchesStored[baseline], verdictPrefix: matchesStored[verdictRecord], approvalPrefix: matchesStored[approval], codePrefix: matchesStored[hostRef],
-	reportPrefix: matchesStored[hostReportRecord], loginKeyPrefix: matchesStoredLoginKey,
+	reportPrefix: matchesStored[hostReportRecord], loginKeyPrefix: matchesStoredLoginKey, restoresKey: matchesStoredRestores,
+}
+
+func matchesStoredRestores(f *fleetFixture, _ string, cached any) bool {
+	return cached == restoregap.Format(must.Get(loadRestoreGaps(f.t.Context(), f.storage))(f.t)...)
 }
 
 // matchesStoredLoginKey also accepts a cached miss.

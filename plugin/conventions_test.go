@@ -49,6 +49,8 @@ func (f *fleetFixture) apiCalls() []apiCall {
 		{read, joinPath + docHash, nil}, {read, fleetKey, nil},
 		{update, fleetKey, map[string]any{"revision": 0, "join_document": docHash, "busy": "1m"}},
 		{read, fleetKey, nil}, {remove, joinDocumentPrefix + docHash, nil},
+		{update, fleetFileKey, map[string]any{"content": "IyBmbGVldAo="}}, {read, fleetFileKey, nil},
+		{update, changesKey, nil}, {read, changesKey, nil}, {update, restoresKey, map[string]any{"from": 1800000000, "to": 1800003600}},
 		{read, "config", nil},
 		{list, "role/", nil}, {read, "role/allow-list", nil},
 		{update, "role/other", map[string]any{"way_in": "ticket", "pcrs": "7"}}, {remove, "role/other", nil},

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // nonCanonicalDocument has unusual formatting, so any re-encoding would change its bytes.
@@ -87,8 +88,8 @@ func TestInvalidJoinDocumentIsRejected(t *testing.T) {
 	}
 	// Storing an existing document again succeeds, even at the limit.
 	m.storeDocument(`{"version": 3}`)
-	if len(m.storedKeys()) != maxJoinDocuments {
-		t.Errorf("%d are stored", len(m.storedKeys()))
+	if stored := lists.Subtract(m.storedKeys(), changesKey); len(stored) != maxJoinDocuments {
+		t.Errorf("%d are stored", len(stored))
 	}
 }
 

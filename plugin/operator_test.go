@@ -153,7 +153,7 @@ func TestHostCRUD(t *testing.T) {
 				m.mustRequest(logical.DeleteOperation, "tombstone/"+sequentialTPMID(i+1), nil)
 			}
 			m.mustRequest(logical.DeleteOperation, "role/keylime", nil)
-			if len(m.storedKeys()) != 0 {
+			if !slices.Equal(m.storedKeys(), []string{changesKey}) {
 				t.Errorf("left behind: %v", m.storedKeys())
 			}
 		})

@@ -16,6 +16,7 @@ import (
 	"funlab.casa/omen/attest/verify"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/loginkey"
+	"funlab.casa/omen/internal/shared/restoregap"
 )
 
 const loginPath = "login"
@@ -83,6 +84,13 @@ func (b *backend) handleLogin(ctx context.Context, req *logical.Request, d *fram
 	auth, err := a.buildAuth(req, m)
 	if err != nil {
 		return nil, b.clientError(req, err)
+	}
+	restored, err := b.restoreMetadata(ctx, req.Storage)
+	if err != nil {
+		return nil, b.clientError(req, err)
+	}
+	if restored != "" {
+		auth.Metadata[restoregap.Metadata] = restored
 	}
 	resp := &logical.Response{Auth: auth}
 	if a.role.RenewAfter > 0 {
@@ -220,6 +228,6 @@ verdict, and the SHA-256 of each key. Each key is marked as resident (proven to 
 or claimed. If the host is restricted for lack of attestation, the key unattested holds the
 cause. The key login_key is required if the host has a login key, and off if an operator has turned
 that key off. Only a host with attest_programs has the key programs, which holds the SHA-256 of its
-stored package list, or none.
+stored package list, or none. After a restore, the key restored holds the times that restores have undone.
 `
 )

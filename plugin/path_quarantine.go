@@ -78,6 +78,9 @@ func (b *backend) handleQuarantine(ctx context.Context, req *logical.Request, d 
 	if err != nil {
 		return responseForWrite(err)
 	}
+	if result.Outcome == quarantine.Done {
+		b.noteChange(ctx, req.Storage)
+	}
 	return &logical.Response{Data: map[string]any{"outcome": string(result.Outcome), "host": result.Host}}, nil
 }
 

@@ -75,9 +75,10 @@ func TestPendingQueueRequiresFullProof(t *testing.T) {
 	f := newTxFleetFixture(t)
 	f.write("role/hardware", map[string]any{"way_in": "pending", "pcrs": "7"})
 	tpm := f.newTPM()
+	before := f.storedKeys()
 	_, err := tpm.Challenge(t.Context(), attacker.Handler(f.serve), string(methodPending))
 	must.OK(t, err)
-	if len(f.storedKeys()) != 5 {
+	if !slices.Equal(f.storedKeys(), before) {
 		t.Errorf("a challenge left %v", f.storedKeys())
 	}
 	mutatedLogin := func(mutate func(*attacker.Login)) attacker.Login {

@@ -54,7 +54,7 @@ func inspectBackup(ctx context.Context, root string, now time.Time) (*report.Bac
 	if !report.ValidName(settings.KeyID) { // OpenBao would reject the whole report
 		return nil, fmt.Errorf("%s has an invalid key_id", backupstate.SettingsFile)
 	}
-	backup := &report.Backup{State: report.BackupSaved, KeyID: settings.KeyID}
+	backup := &report.Backup{State: report.BackupSaved, KeyID: settings.KeyID, HasFailedTest: backupstate.HasFailedTest(root)}
 	if job.HasFailed {
 		backup.State = report.BackupFailed
 	} else if job.IsOverdue {

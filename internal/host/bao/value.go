@@ -3,6 +3,7 @@
 package bao
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,6 +44,18 @@ var (
 // versions. This can mean that the secret was never written, that its metadata was deleted, or that
 // kv/ is a new mount or uses KV version 1. Use [Client.KVMountID] to distinguish these cases.
 var ErrNoVersions = fmt.Errorf("%w", ErrNoValue)
+
+// A DeletedError is an [ErrNoValue] for a path whose current version is deleted, destroyed or expired.
+type DeletedError struct {
+	// At is when that version was deleted, or else when it was stored. It is zero if unknown.
+	At time.Time
+}
+
+// Error returns the text of [ErrNoValue].
+func (DeletedError) Error() string { return ErrNoValue.Error() }
+
+// Unwrap returns [ErrNoValue].
+func (DeletedError) Unwrap() error { return ErrNoValue }
 
 // Values holds the file contents of one secret, keyed by file name. Like a [Token], it hides its
 // contents when it is printed or serialized.
@@ -129,13 +142,19 @@ func (c *Client) ReadValues(ctx context.Context, s *Session, dir, name string) (
 
 // createdTime returns the creation time of the version in a KV response, or zero if it has none.
 func createdTime(secret *api.Secret) int64 {
-	metadata, _ := secret.Data["metadata"].(map[string]any)
-	text, _ := metadata["created_time"].(string)
-	created, err := time.Parse(time.RFC3339Nano, text)
-	if err != nil {
+	created := versionTime(secret, "created_time")
+	if created.IsZero() {
 		return 0
 	}
 	return created.UnixNano()
+}
+
+// versionTime returns a time from the metadata in a KV response, or the zero time.
+func versionTime(secret *api.Secret, field string) time.Time {
+	metadata, _ := secret.Data["metadata"].(map[string]any)
+	text, _ := metadata[field].(string)
+	parsed, _ := time.Parse(time.RFC3339Nano, text) // zero after an error
+	return parsed
 }
 
 // read sends a GET request. For a 404 response, it returns both the error and any data in the body,
@@ -175,7 +194,7 @@ func missingSecretError(status int, secret *api.Secret, err error) error {
 	// The current version is deleted, destroyed or expired.
 	metadata, _ := secret.Data["metadata"].(map[string]any)
 	if metadata["version"] != nil {
-		return ErrNoValue
+		return DeletedError{At: cmp.Or(versionTime(secret, "deletion_time"), versionTime(secret, "created_time"))}
 	}
 	return nil
 }

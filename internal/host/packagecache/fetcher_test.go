@@ -232,6 +232,21 @@ func TestUnverifiedIndexIsNotUsed(t *testing.T) {
 	}
 }
 
+// apt would itself list such an index, if a setting ever let it download one.
+func TestIndexWithoutSignatureIsNotListed(t *testing.T) {
+	f := newFixture(t)
+	f.publish("tool")
+	must.OK(t, os.Remove(f.repo.Dir+"/InRelease"))
+	a := apt{root: f.root, dir: t.TempDir(), lists: t.TempDir(), source: sourceFile{path: sourcesFile, text: f.repo.Source()}, architecture: "amd64"}
+	must.OK(t, a.configure(t.Context(), aptConfig{}))
+	replaceInFile(t, a.dir+"/apt.conf", `AllowInsecureRepositories "false"`, `AllowInsecureRepositories "true"`)
+	must.OK(t, a.update(t.Context()))
+	downloaded := must.Get(filepath.Glob(a.lists + "/*Packages"))(t)
+	if listed := must.Get(a.verifiedIndexes(t.Context()))(t); len(downloaded) != 1 || len(listed) != 0 {
+		t.Errorf("apt has downloaded %q, and %q count as verified", downloaded, listed)
+	}
+}
+
 func replaceInFile(t testing.TB, path, old, replacement string) {
 	t.Helper()
 	content := must.Get(os.ReadFile(path))(t)

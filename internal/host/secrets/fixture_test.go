@@ -30,7 +30,9 @@ type fixture struct {
 	seals  int
 	tpmErr error
 
-	mountUUID string // of kv/; if it is empty, OpenBao cannot identify the mount
+	mountUUID string            // of kv/; if it is empty, OpenBao cannot identify the mount
+	otherPath string            // a part of the path that has no versions, whatever the response for the other path is
+	metadata  map[string]string // of the next login
 }
 
 func newFixture(t *testing.T) *fixture {

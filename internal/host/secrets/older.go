@@ -22,7 +22,7 @@ func (r *reader) checkNotOlder(name, kvPath string, values bao.Values) error {
 	if !isOlder || !r.manager.mayHaveSecret(name) {
 		return nil
 	}
-	return errhint.Errorf(`this host takes the next value that is written to that path. See "Repeat later changes" in the manual (outages.md)`,
+	return errhint.Errorf(`this host takes the next value that is written to that path. See "Store a host's only copy again" in the manual (secrets.md)`,
 		"%s %w, as after a restore; the files are kept", kvPath, errOlderValue)
 }
 

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/util/errhint"
@@ -49,12 +50,14 @@ type reader struct {
 	cache    *VersionCache
 	previous map[string]Record // records from before this login, keyed by secret name
 
+	deletions map[string]time.Time // of the paths whose current version is deleted
+
 	mountRequested bool
 	mount          string // UUID of kv/; "" if unknown
 }
 
 func (m *Manager) newReader(login Login) *reader {
-	return &reader{manager: m, client: login.Client, session: login.Session, cache: login.Versions, previous: m.Agent.LoadState().Secrets}
+	return &reader{manager: m, client: login.Client, session: login.Session, cache: login.Versions, previous: m.Agent.LoadState().Secrets, deletions: map[string]time.Time{}}
 }
 
 // isAbsentOrDenied reports whether err means that a secret has no value, or that this host may not read it.
@@ -116,6 +119,9 @@ func (r *reader) lookUp(ctx context.Context, name string) (bao.Values, string, e
 		values, err := r.client.ReadValues(ctx, r.session, prefix, name)
 		if !isAbsentOrDenied(err) {
 			return values, kvPath, err
+		}
+		if deleted, isDeleted := errors.AsType[bao.DeletedError](err); isDeleted {
+			r.deletions[kvPath] = deleted.At
 		}
 		if errors.Is(err, bao.ErrNoValue) {
 			absentErr = bao.ErrNoValue

@@ -85,6 +85,9 @@ func (m *Manager) syncAll(ctx context.Context, login Login) SyncResult {
 func (s *syncer) syncSecret(ctx, readCtx context.Context, secret *config.Secret) error {
 	name := secret.Name
 	values, kvPath, err := s.reader.read(readCtx, name)
+	if lostErr := s.reader.checkLost(name, kvPath, values, err); lostErr != nil {
+		err = lostErr
+	}
 	if err == nil {
 		err = s.reader.checkNotOlder(name, kvPath, values)
 	}
@@ -105,7 +108,11 @@ func (s *syncer) syncSecret(ctx, readCtx context.Context, secret *config.Secret)
 	case requestFailed:
 		record.inconclusive = true
 		record.Transient = !baoErr.Permanent()
-	case errors.Is(err, errMountReplaced), errors.Is(err, errOlderValue), errors.Is(err, bao.ErrNotKV2):
+	case errors.Is(err, errLost), errors.Is(err, errOlderValue):
+		record.inconclusive = true
+		record.IsOnlyCopy = true
+		err = step.Wrap(step.Check, "", err)
+	case errors.Is(err, errMountReplaced), errors.Is(err, bao.ErrNotKV2):
 		record.inconclusive = true
 		err = step.Wrap(step.Check, "", err)
 	default:

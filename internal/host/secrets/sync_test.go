@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +27,11 @@ func (f *fixture) newLogin(status int, body string) Login {
 			fmt.Fprintf(w, `{"data": {"path": "kv/", "type": "kv", "uuid": %q, "options": {"version": "2"}}}`, f.mountUUID)
 			return
 		}
+		if f.otherPath != "" && strings.Contains(r.URL.Path, f.otherPath) {
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprintln(w, `{"errors": []}`)
+			return
+		}
 		w.WriteHeader(status)
 		fmt.Fprintln(w, body)
 	}))
@@ -34,7 +40,7 @@ func (f *fixture) newLogin(status int, body string) Login {
 	writeFile(t, caFile, string(issuer.EncodeCertificates([]*x509.Certificate{server.Certificate()})))
 	client := must.Get(bao.New(bao.Config{Addresses: []string{server.URL}, CAFile: caFile, AuthPath: "auth/tpm"}))(t)
 	t.Cleanup(client.Close)
-	session := &bao.Session{Host: "web", Node: client.Nodes()[0], Expiry: time.Now().Add(time.Hour)}
+	session := &bao.Session{Host: "web", Node: client.Nodes()[0], Expiry: time.Now().Add(time.Hour), Metadata: f.metadata}
 	return Login{Client: client, Session: session, TPM: f, Versions: new(VersionCache)}
 }
 

@@ -51,6 +51,16 @@ func ReadSettings(root string) (settings Settings, err error) {
 	return settings, nil
 }
 
+// failedTestFile exists from a restore whose test of the alert, the backup or the heartbeat has failed, until
+// "omen-setup protect" passes. omen-setup writes and deletes it.
+const failedTestFile = "/var/lib/omen-status/restore-test-failed"
+
+// HasFailedTest reports whether the machine below root was restored, and is not known to be protected.
+func HasFailedTest(root string) bool {
+	_, err := os.Stat(filepath.Join(root, failedTestFile))
+	return err == nil
+}
+
 // A Job is the state of the nightly backup. It is zero if the timer is off.
 type Job struct {
 	IsOn      bool

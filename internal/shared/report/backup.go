@@ -7,6 +7,8 @@ type Backup struct {
 	State       BackupState `json:"state"`
 	KeyID       string      `json:"key_id,omitempty"` // names the key in OpenBao that decrypts the backups
 	HasLowSpace bool        `json:"low_space,omitempty"`
+	// HasFailedTest is set if a restore's test of the alert or the copy has failed.
+	HasFailedTest bool `json:"failed_test,omitempty"`
 }
 
 // BackupState says whether the machine's backup works.

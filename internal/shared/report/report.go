@@ -95,7 +95,18 @@ type Secret struct {
 	State SecretState `json:"state"`
 	// Observed is like [Certificate.Observed], but a secret cannot be probed.
 	Observed string `json:"observed,omitempty"`
+	// OnlyCopyOf is set if a restore has lost the value that the host has.
+	OnlyCopyOf SecretSource `json:"only_copy_of,omitempty"`
 }
+
+// SecretSource says from which of its two paths a host has a secret.
+type SecretSource string
+
+// The sources of a secret.
+const (
+	OwnSecret    SecretSource = "host"
+	SharedSecret SecretSource = "shared"
+)
 
 // SecretState indicates whether the files of a secret exist.
 type SecretState string
@@ -192,7 +203,7 @@ func invalidDigest(s string) bool { return !digestPattern.MatchString(s) }
 
 func (s Secret) invalid() bool {
 	return !namePattern.MatchString(s.Name) || !slices.Contains([]SecretState{SecretPresent, SecretAbsent, SecretFailed}, s.State) ||
-		!observedPattern.MatchString(s.Observed)
+		!observedPattern.MatchString(s.Observed) || !slices.Contains([]SecretSource{"", OwnSecret, SharedSecret}, s.OnlyCopyOf)
 }
 
 func (a Alarm) invalid() bool {
