@@ -10,7 +10,9 @@ import (
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/plan"
 	"funlab.casa/omen/internal/operator/restore"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
@@ -44,18 +46,25 @@ func (*backupSetupCommand) Run(s *session) error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("%w: this command needs root", errUsage)
 	}
-	bao := openbao.Connect(s.ctx)
-	// The machine of Keylime's servers has no bao command, and should keep no token.
-	if openbao.LacksToken(bao.Err()) && s.isInteractive() {
-		if bao, err = restore.LogIn(openbao.ConnectAnonymously(s.ctx), newTerminalOperator(s)); err != nil {
+	var isNew bool
+	setUp := func(bao *openbao.Client) (err error) {
+		defer bao.RequestBackup()
+		if isNew, err = machine.SetUp(bao); err != nil {
 			return err
 		}
+		policy := &plan.Plan{Bao: bao.WithNamespace("")}
+		setup.UpdateBackupPolicy(policy)
+		return policy.Execute()
 	}
-	isNew, err := machine.SetUp(bao)
+	// The machine of Keylime's servers has no bao command, and should keep no token.
+	if bao := openbao.Connect(s.ctx); openbao.LacksToken(bao.Err()) && s.isInteractive() {
+		err = restore.WithLogin(openbao.ConnectAnonymously(s.ctx), newTerminalOperator(s), setUp)
+	} else {
+		err = setUp(bao)
+	}
 	if err != nil {
 		return err
 	}
-	s.keepFirstFleetFile(bao, machine)
 	return showResult(s, map[string]bool{"created": isNew}, func(w io.Writer, _ map[string]bool) {
 		termsafe.Fprintf(w, "OpenBao has the key for the backups of %s.\n", machine.Name)
 	})
@@ -69,7 +78,7 @@ type backupRunCommand struct {
 func (*backupRunCommand) Help() string {
 	return `Saves a snapshot of OpenBao and, after "omen backup setup", an encrypted archive of this machine's files.
 It then deletes the backups in this directory that are older than two weeks, except for the newest complete
-one. To save a backup as the nightly job does, run "systemctl start omen-backup.service".`
+one, and thins those that changes have caused. To save a backup as the nightly job does, run "systemctl start omen-backup.service".`
 }
 
 // Run saves the backup.
@@ -122,34 +131,4 @@ func (c *backupDecryptCommand) Run(s *session) error {
 		return err
 	}
 	return b.Decrypt(bao, s.stdout)
-}
-
-// keepFirstFleetFile keeps the current directory's fleet file, so that a running site's backup has one before
-// the next apply.
-func (s *session) keepFirstFleetFile(bao *openbao.Client, machine backup.Machine) {
-	kept, err := machine.FleetFiles()
-	if err != nil || len(kept) > 0 {
-		return
-	}
-	if _, err := s.readFleet(defaultFleetFile); err != nil {
-		return
-	}
-	if namespace, err := s.selectNamespace(defaultFleetFile); err == nil {
-		s.keepFleetFile(bao.WithNamespace(namespace), defaultFleetFile)
-	}
-}
-
-// keepFleetFile gives the nightly backup the fleet file that root applies. A failure does not stop the apply.
-func (s *session) keepFleetFile(bao *openbao.Client, path string) {
-	var machine backup.Machine
-	if os.Geteuid() != 0 || !machine.IsSetUp() {
-		return
-	}
-	text, err := s.readFleetText(path)
-	if err == nil {
-		err = machine.RecordFleetFile(backup.FleetFile{Address: bao.Address, Namespace: bao.Namespace, Path: path, Content: text})
-	}
-	if err != nil {
-		termsafe.Fprintf(s.stderr, "WARNING: cannot keep a copy of %s for the nightly backup: %s\n", path, err)
-	}
 }

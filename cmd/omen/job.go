@@ -3,19 +3,24 @@
 package main
 
 import (
+	"errors"
 	"os"
+	"time"
 
 	"funlab.casa/omen/internal/operator/auditlog"
 	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/operator/jobs"
 	"funlab.casa/omen/internal/operator/notify"
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // jobCommand groups the steps that the timers' units and "omen-setup protect" call.
 type jobCommand struct {
-	Describe        describeMachineCommand `cmd:"" help:"Print what this machine runs, as NAME=VALUE lines."`
+	Describe        describeMachineCommand `cmd:"" help:"Print what this machine runs, and the targets of its jobs, as NAME=VALUE lines."`
 	Alert           alertCommand           `cmd:"" help:"Send the alert that the variables of an alarm command describe."`
 	Heartbeat       heartbeatCommand       `cmd:"" help:"Request the heartbeat's URL."`
+	BackupIfChanged backupIfChangedCommand `cmd:"" help:"Run the backup's unit if the fleet or a runtime policy has changed."`
 	KeepAuditLog    keepAuditLogCommand    `cmd:"" help:"Make sure that OpenBao can open its audit log, and writes to it."`
 	PrepareDatabase prepareDatabaseCommand `cmd:"" help:"Keep the backup from locking the verifier out of its database."`
 }
@@ -29,8 +34,11 @@ func (*describeMachineCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
+	status, statusErr := machine.ReadEnvironment(backup.StatusEnvironment)
+	nightly, nightlyErr := machine.ReadEnvironment(backup.BackupEnvironment)
 	termsafe.Fprintf(s.stdout, "runs_openbao=%t\nruns_keylime=%t\n", runsOpenBao, machine.RunsKeylimeServers())
-	return nil
+	termsafe.Fprintf(s.stdout, "status_alert=%s\nbackup_alert=%s\nheartbeat=%s\n", status["OMEN_ALERT"], nightly["OMEN_ALERT"], status[notify.HeartbeatVariable])
+	return errors.Join(statusErr, nightlyErr)
 }
 
 type alertCommand struct {
@@ -49,6 +57,20 @@ type heartbeatCommand struct {
 
 // Run requests the URL.
 func (c *heartbeatCommand) Run(s *session) error { return notify.Heartbeat(s.ctx, c.To) }
+
+type backupIfChangedCommand struct{}
+
+// Run looks for changes once.
+func (*backupIfChangedCommand) Run(s *session) error {
+	follower := backup.Follower{
+		Connect:      func() *openbao.Client { return openbao.Connect(s.ctx) },
+		IsJobRunning: jobs.IsBackupRunning,
+		RunJob:       jobs.RunBackup,
+		Now:          time.Now,
+		Output:       s.stdout,
+	}
+	return follower.Run(s.ctx)
+}
 
 type keepAuditLogCommand struct{}
 

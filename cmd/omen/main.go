@@ -91,6 +91,9 @@ func runCommandLine(ctx context.Context, args []string, stdin io.Reader, stdout,
 		return handleError(stderr, err)
 	}
 	code := handleError(stderr, s.explainUnsetAddress(parsed.Run(s)))
+	for _, bao := range s.clients {
+		bao.RequestBackup()
+	}
 	s.noteNamespace(code != 0)
 	return code
 }

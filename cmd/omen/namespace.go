@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"errors"
 	"os"
-	"path"
 	"path/filepath"
 
 	"github.com/alecthomas/kong"
@@ -30,7 +29,9 @@ func (s *session) connect(fleetFile string) *openbao.Client {
 		err = s.assumeRootNamespace(bao)
 	}
 	bao.Fail(err)
-	return bao.WithNamespace(namespace)
+	bao = bao.WithNamespace(namespace)
+	s.clients = append(s.clients, bao)
+	return bao
 }
 
 // assumeRootNamespace lets a user who may not read the default fleet file work in the root namespace, so
@@ -49,13 +50,9 @@ func (s *session) assumeRootNamespace(bao *openbao.Client) error {
 
 // findFleetBelow returns a namespace below that of bao in which the token can see a fleet, or "".
 func findFleetBelow(bao *openbao.Client) string {
-	for _, name := range bao.Child().ListKeys("sys/namespaces") {
-		inner := bao.WithNamespace(path.Join(bao.Namespace, name))
-		if inner.Child().FindMounts().Err() == nil {
-			return inner.Namespace
-		}
-		if found := findFleetBelow(inner); found != "" {
-			return found
+	for _, name := range bao.Child().Namespaces() {
+		if bao.Child().WithNamespace(name).FindMounts().Err() == nil {
+			return name
 		}
 	}
 	return ""

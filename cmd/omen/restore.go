@@ -4,6 +4,7 @@ package main
 
 import (
 	"io"
+	"net"
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -21,16 +22,19 @@ type restoreCommand struct {
 }
 
 type restoreArgs struct {
-	Path     string `arg:"" placeholder:"FILE" help:"A file of the backup."`
-	Rehearse bool   `help:"Stop before the confirmation."`
+	Path       string `arg:"" placeholder:"FILE" help:"A file of the backup."`
+	Rehearse   bool   `help:"Stop before the confirmation."`
+	InPlace    bool   `help:"Replace only the storage of this machine's OpenBao."`
+	ServerUser string `default:"openbao" placeholder:"USER" help:"The user that runs OpenBao."`
 }
 
 func (a restoreArgs) open(s *session, openBackup func(string) (*backup.Backup, error)) (r *restore.Restore, err error) {
 	r = &restore.Restore{
 		IsRehearsal:   a.Rehearse,
 		ServerProgram: "bao",
-		ServerUser:    "openbao",
-		StartServer:   restore.StartService,
+		IsInPlace:     a.InPlace,
+		ServerUser:    a.ServerUser,
+		Server:        restore.Service{},
 		ConnectToLive: func() *openbao.Client { return openbao.ConnectAnonymously(s.ctx) },
 	}
 	if r.Machine, err = thisMachine(); err != nil {
@@ -50,7 +54,7 @@ func (c *restoreCheckCommand) Run(s *session) error {
 	if err != nil {
 		return err
 	}
-	facts, err := r.Check()
+	facts, err := r.Check(s.ctx)
 	if err != nil {
 		return err
 	}
@@ -83,12 +87,8 @@ func (c *restoreBeginCommand) Run(s *session) error {
 	if err != nil || c.Rehearse {
 		return err
 	}
-	facts, err := r.Check()
-	if err != nil {
-		return err
-	}
-	printRestoreFacts(s.stdout, facts)
-	termsafe.Fprintf(s.stdout, "server_name=%s\nport=%s\nca_file=%s\n", endpoint.ServerName, endpoint.Port, endpoint.CAFile)
+	printRestoreFacts(s.stdout, r.Facts())
+	termsafe.Fprintf(s.stdout, "address=https://%s\nserver_name=%s\nca_file=%s\n", net.JoinHostPort(endpoint.Host, endpoint.Port), endpoint.ServerName, endpoint.CAFile)
 	return nil
 }
 
@@ -113,5 +113,5 @@ type restoreFinishCommand struct{}
 
 // Run ends the restore.
 func (*restoreFinishCommand) Run(s *session) error {
-	return restore.Finish(backup.Machine{}, openbao.Connect(s.ctx), newTerminalOperator(s))
+	return restore.Finish(backup.Machine{}, func() *openbao.Client { return openbao.Connect(s.ctx) }, newTerminalOperator(s))
 }

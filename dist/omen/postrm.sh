@@ -19,7 +19,8 @@ if [ "$1" = purge ]; then
 	rm -f "$shares_file" "$units"/*.service.wants/omen-auto-unseal.service "$units/omen-auto-unseal.service.d/openbao.conf"
 	rm -f "$units/timers.target.wants/omen-status.timer" "$units/timers.target.wants/omen-backup.timer" # the snapshots stay
 	rm -f "$units/timers.target.wants/omen-audit-log.timer" /var/lib/omen-status/alert-failed /var/lib/omen-status/had-hosts
-	rm -f /var/lib/omen-status/heartbeat-failed /var/lib/omen/audit-directory.json
+	rm -f /var/lib/omen-status/heartbeat-failed /var/lib/omen-status/restore-test-failed
+	rm -f /var/lib/omen/audit-directory.json /var/lib/omen/backup-changes.json
 	rm -f /var/lib/omen/applied-fleets.json /var/lib/omen-checksums/*.sha256
 	rm -f "$units/omen-audit-log.service.d/openbao-user.conf"
 	for dir in /var/lib/omen /var/lib/omen-status /var/lib/omen-checksums "$units/omen-auto-unseal.service.d" "$units/omen-audit-log.service.d"; do

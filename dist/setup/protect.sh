@@ -189,11 +189,14 @@ report_failure() {
 	has_failed=true
 }
 
-is_on() { case "$enabled_timers " in *" $1 "*) ;; *) false ;; esac }
-
 # run_jobs runs the fleet check last, because it reports the failures of the other jobs.
 run_jobs() {
 	has_failed=false
+	if [ -e "$failed_test" ]; then
+		describe_machine
+		[ -n "$alert" ] || try_saved_alerts || report_failure "the test alert has failed"
+		[ -n "$heartbeat" ] || try_saved_heartbeat || report_failure "the heartbeat has failed"
+	fi
 	if is_on omen-audit-log.timer; then
 		run_job omen-audit-log.service || report_failure "the audit log's job has failed"
 	fi
@@ -203,6 +206,7 @@ run_jobs() {
 		echo "Taking a backup."
 		run_job omen-backup.service || report_failure "the backup has failed"
 	fi
+	$has_failed || rm -f "$failed_test"
 	if is_on omen-status.timer; then
 		echo "Running the fleet check."
 		try_fleet_check || report_failure "the fleet check cannot do its work"

@@ -7,26 +7,31 @@
 
 . "$share/setup/openbao.sh"
 . "$share/setup/keylime-servers.sh"
+. "$share/setup/trials.sh"
 
-by_hand="See \"Restore by hand\" in $docs/outages.md"
+by_hand="See \"Restore by hand\" in $docs/reference/restore.md"
 tag='' # the backup names the tag, so this command takes no --tag
 keylime_marker=/var/lib/omen-restore/keylime-installed
 
 usage() {
 	cat <<END
-Usage: omen-setup restore [--rehearse] [--yes] FILE [NAME]
+Usage: omen-setup restore [--in-place | --rehearse] [--yes] FILE [NAME]
 
 Brings a lost machine back, on a new machine that has its host name, the
 packages and the backup. FILE is the backup's .zip or .snap file. Keep the two
 in one directory. The command asks for the original unseal keys and for an
-administrator's login, and then for a confirmation.
+administrator's login, and then for a confirmation. It gives the jobs new
+tokens, and tests the alert, the backup's copy and the heartbeat.
 
 A machine without OpenBao needs no unseal key. Set BAO_ADDR and BAO_CACERT for
 it. A snapshot without a .zip file needs NAME, the DNS name at which your hosts
 reach OpenBao, unless you have put OpenBao's configuration back.
 
 Options:
-  --rehearse   Check that the backup and your keys work, and change nothing
+  --in-place   On the machine that has made the backup, replace only OpenBao's
+               storage. The present storage is moved aside.
+  --rehearse   Check that the backup and your keys work, and change nothing.
+               OpenBao may be running on this machine.
   --yes        Do not ask for confirmation
 
 Example:
@@ -35,10 +40,11 @@ END
 }
 
 check_arguments() {
-	rehearse=false yes=false backup='' name=''
+	rehearse=false in_place=false yes=false backup='' name=''
 	for argument; do
 		case $argument in
 		--rehearse) rehearse=true ;;
+		--in-place) in_place=true ;;
 		--yes | -y) yes=true ;;
 		-* | '') die_with_usage ;;
 		*)
@@ -48,6 +54,7 @@ check_arguments() {
 		esac
 	done
 	[ -n "$backup" ] || die_with_usage
+	if $in_place && { $rehearse || [ -n "$name" ]; }; then die_with_usage; fi
 	[ -z "$name" ] || check_name "$name"
 }
 
@@ -72,8 +79,9 @@ has_packaged_config() { ! dpkg --verify openbao | grep -qF /etc/openbao/openbao.
 
 check_openbao_package() {
 	[ "$(dpkg-query --show --showformat='${db:Status-Status}' openbao 2>/dev/null)" = installed ] || refuse "OpenBao's package is not installed"
+	if $rehearse || $in_place; then return; fi
 	! systemctl is-active --quiet openbao.service || refuse "OpenBao already runs"
-	if ! is_fact is_plain && ! $rehearse; then
+	if ! is_fact is_plain; then
 		has_packaged_config || die "/etc/openbao/openbao.hcl was edited, and the backup would replace it" "restore on a new machine"
 	fi
 }
@@ -84,21 +92,23 @@ check_keylime() {
 	fetch_images
 }
 
-check_new_machine() {
+check_machine() {
 	if is_fact has_openbao; then
 		check_openbao_package
 	elif [ -z "${BAO_ADDR-}${VAULT_ADDR-}" ]; then
 		die "this machine had no OpenBao, so the restore needs the site's" "set BAO_ADDR and BAO_CACERT, as on any machine that runs omen"
 	fi
-	if [ -n "$(fact tag)" ] && ! $rehearse; then check_keylime; fi
+	if $rehearse || $in_place; then return; fi
+	[ -z "$(fact tag)" ] || check_keylime
+	if is_fact is_plain; then configure_openbao; fi
 }
 
 # configure_openbao gives a plain snapshot those files of "omen-setup openbao" that the operator has not put back.
 configure_openbao() {
 	if has_packaged_config || has_own_config; then
 		name=${name:-$(name_in "$config")}
-		[ -n "$name" ] || die "a plain snapshot lacks OpenBao's configuration" \
-			"add the DNS name at which your hosts reach OpenBao to the same command, or put your own $config back first"
+		[ -n "$name" ] || die "this snapshot has no .zip file next to it, and so lacks OpenBao's configuration" \
+			"copy the omen-MACHINE-TIME.zip with the snapshot's time into the same directory. Only if you have none, put your own $config back, or add the DNS name at which your hosts reach OpenBao to the same command"
 		if has_replaceable_certificate; then replace_certificate; fi
 		share_certificate
 		print_config | put 0644 "$config"
@@ -124,12 +134,8 @@ restore_keylime() {
 
 # call_bao PROGRAM ARGUMENT... runs a program with the login that the operator has entered.
 call_bao() {
-	if is_fact has_openbao; then
-		env -i HOME="$HOME" PATH="$PATH" BAO_ADDR="https://127.0.0.1:$(fact port)" BAO_TLS_SERVER_NAME="$(fact server_name)" \
-			BAO_CACERT="$(fact ca_file)" BAO_CONFIG_PATH=/dev/null BAO_TOKEN_PATH="$login_file" "$@"
-	else
-		env -u BAO_TOKEN -u VAULT_TOKEN BAO_CONFIG_PATH=/dev/null BAO_TOKEN_PATH="$login_file" "$@"
-	fi
+	env -i HOME="$HOME" PATH="$PATH" BAO_ADDR="$(fact address)" BAO_TLS_SERVER_NAME="$(fact server_name)" \
+		BAO_CACERT="$(fact ca_file)" BAO_CONFIG_PATH=/dev/null BAO_TOKEN_PATH="$login_file" "$@"
 }
 
 # call_as_site PROGRAM ARGUMENT... runs a program with the profile's variables.
@@ -146,9 +152,9 @@ keep_login() {
 
 restore_safeguards() {
 	# Keylime's servers may not be installed yet, so the backup says what this machine runs.
-	runs_openbao=$(fact has_openbao) runs_keylime=$(fact has_keylime)
+	runs_openbao=true runs_keylime=$(fact has_keylime)
 	# New settings of the timers get the site's address, and not the loopback address of this command.
-	if is_fact has_openbao && [ -e "$profile" ]; then
+	if [ -e "$profile" ]; then
 		[ -d /etc/omen ] || install -d -m 0700 /etc/omen
 		store_connection call_as_site "$status_settings"
 		store_connection call_as_site "$backup_settings"
@@ -156,37 +162,77 @@ restore_safeguards() {
 	enable_safeguards
 }
 
-print_next_steps() {
-	echo "Next, make the lost machine's DNS names lead to this machine. No backup has SSH keys, so restore SSH access to and from it."
-	if is_fact is_plain; then
-		echo "If the lost machine ran Keylime's servers, install them with: omen-setup keylime-servers"
-		echo "If the listener has a new certificate, hosts refuse it until you have run \"omen init\" and \"omen apply\"."
+# resume_jobs needs no login, which a machine without OpenBao no longer has.
+resume_jobs() {
+	[ -e "$backup_settings" ] || put 0600 "$backup_settings" </dev/null
+	enable_timer omen-backup.timer
+	[ ! -e /etc/omen/status.token ] || enable_timer omen-status.timer
+}
+
+# renew_credentials replaces the tokens and keys that the restored storage lacks, and turns on nothing.
+renew_credentials() {
+	[ ! -e /etc/omen/status.token ] || store_status_token
+	[ ! -e /etc/omen/backup.token ] || store_backup_token
+	call_bao omen backup setup
+}
+
+warn_of_test() {
+	print_output
+	echo "omen-setup: WARNING: $1 has failed. The restore goes on." >&2
+	has_failed=true
+}
+
+# try_first_backup asks this machine's OpenBao, because the site's name may still lead to the lost machine.
+try_first_backup() {
+	echo "Taking a backup."
+	if is_fact has_openbao; then set -- BAO_ADDR="$(fact address)" BAO_TLS_SERVER_NAME="$(fact server_name)"; fi
+	try_backup "$backup_settings" "$@"
+}
+
+# test_safeguards records a failure first, so that an interrupted test does not count as passed.
+test_safeguards() {
+	put 0644 "$failed_test" </dev/null
+	has_failed=false
+	begin_trial
+	describe_machine
+	try_saved_alerts || warn_of_test "the test alert"
+	if is_on omen-backup.timer; then try_first_backup || warn_of_test "the backup or its copy"; fi
+	try_saved_heartbeat || warn_of_test "the heartbeat"
+	$has_failed || rm "$failed_test"
+}
+
+# choose_login_file keeps the login in place only where root's profile already uses it.
+choose_login_file() {
+	login_file=/run/openbao-token
+	if $in_place && ! grep -qsF "BAO_TOKEN_PATH=$login_file" "$profile"; then
+		login_file=/run/omen-setup-token secret_file=/run/omen-setup-token
 	fi
-	echo "Then run \"omen apply --wait 10m\" with your fleet file. It sets up this machine's own host, and waits for the others."
 }
 
 run() {
 	exec 9>/run/omen-setup.lock
 	flock --nonblock 9 || die "another omen-setup is running"
+	server_user=openbao
+	if $in_place; then server_user=$(openbao_user); fi
+	set -- --rehearse="$rehearse" --in-place="$in_place" --server-user="$server_user"
 	echo "Checking the backup."
-	omen restore check --rehearse="$rehearse" -- "$backup" >"$work/facts" || stop
+	omen restore check "$@" -- "$backup" >"$work/facts" || stop
 	if [ -n "$name" ] && ! is_fact is_plain; then die "this backup has OpenBao's configuration, so leave out the name $name"; fi
-	if ! is_fact has_begun; then
-		check_new_machine
-		if is_fact is_plain && ! $rehearse; then configure_openbao; fi
-	fi
-	if is_fact has_openbao; then
-		login_file=/run/openbao-token
-	else
-		# Keylime's servers face the network, so their machine keeps no administrator's token.
-		login_file=/run/omen-setup-token secret_file=/run/omen-setup-token
-	fi
-	call_omen restore begin --rehearse="$rehearse" --yes="$yes" --token-file="$login_file" -- "$backup" >"$work/verified" || stop
+	is_fact has_begun || check_machine
+	choose_login_file
+	call_omen restore begin "$@" --yes="$yes" --token-file="$login_file" -- "$backup" >"$work/verified" || stop
 	if $rehearse; then return; fi
 	mv "$work/verified" "$work/facts"
-	if is_fact has_openbao; then keep_login; fi
-	restore_keylime
-	restore_safeguards
+	if $in_place; then
+		renew_credentials
+	elif is_fact has_openbao; then
+		keep_login
+		restore_keylime
+		restore_safeguards
+	else
+		restore_keylime
+		resume_jobs
+	fi
+	test_safeguards
 	call_bao omen restore finish
-	print_next_steps
 }

@@ -9,14 +9,16 @@ audit_directory=/var/log/openbao
 audit_comment='# omen-setup has added this audit device, and omen-audit-log.timer limits the size of its log.'
 status_settings=/etc/omen/status.env
 backup_settings=/etc/omen/backup.env
-enabled_timers=
 
 # describe_machine sets runs_openbao and runs_keylime. It asks omen, whose backup and status use the same answer.
 describe_machine() {
 	omen job describe >"$work/machine" || die "cannot find out what this machine runs"
-	runs_openbao=$(sed -n 's/^runs_openbao=//p' "$work/machine")
-	runs_keylime=$(sed -n 's/^runs_keylime=//p' "$work/machine")
+	runs_openbao=$(described runs_openbao)
+	runs_keylime=$(described runs_keylime)
 }
+
+# described NAME prints a value that describe_machine has found.
+described() { sed -n "s/^$1=//p" "$work/machine"; }
 
 # rewrite FILE replaces the content of a site's file. It keeps the mode, and a symlink.
 rewrite() { put "$(stat --dereference --format=%a "$1")" "$(realpath "$1")"; }
@@ -73,16 +75,14 @@ print_connection() {
 # store_connection CALL FILE keeps an existing file.
 store_connection() { [ -e "$2" ] || print_connection "$1" | put 0600 "$2"; }
 
-# enable_timer TIMER adds the timer to enabled_timers.
 enable_timer() {
 	case $(systemctl is-enabled "$1" 2>/dev/null) in
 	masked*) echo "$1 is masked, and stays off." ;;
-	*)
-		systemctl enable --now --quiet "$1"
-		enabled_timers="$enabled_timers $1"
-		;;
+	*) systemctl enable --now --quiet "$1" ;;
 	esac
 }
+
+is_on() { systemctl is-enabled --quiet "$1" 2>/dev/null; }
 
 enable_logins() {
 	store_policy call_root_bao bao-admin "$share/setup/bao-admin.hcl"
@@ -90,9 +90,18 @@ enable_logins() {
 	response_has '"userpass/"' || ask_bao call_root_bao auth enable userpass
 }
 
-enable_fleet_check() {
+store_status_token() {
 	store_policy call_bao omen-status "$share/setup/omen-status.hcl"
 	store_token call_bao /etc/omen/status.token -no-default-policy -policy=omen-status
+}
+
+store_backup_token() {
+	store_policy call_root_bao omen-backup "$share/backup/omen-backup.hcl"
+	store_token call_root_bao /etc/omen/backup.token -policy=omen-backup
+}
+
+enable_fleet_check() {
+	store_status_token
 	store_connection call_bao "$status_settings"
 	enable_timer omen-status.timer
 }
@@ -104,8 +113,7 @@ has_raft() {
 
 enable_backup() {
 	if $runs_openbao; then
-		store_policy call_root_bao omen-backup "$share/backup/omen-backup.hcl"
-		store_token call_root_bao /etc/omen/backup.token -policy=omen-backup
+		store_backup_token
 		store_connection call_root_bao "$backup_settings"
 	fi
 	call_bao omen backup setup
@@ -209,7 +217,7 @@ enable_safeguards() {
 		if has_raft; then
 			enable_backup
 		else
-			echo "The backup stays off, because it needs Raft storage. See \"Back up without Raft\" in $docs/outages.md"
+			echo "The backup stays off, because it needs Raft storage. See \"Back up without Raft\" in $docs/reference/restore.md"
 		fi
 	elif $runs_keylime; then
 		echo "Turning on the nightly backup of Keylime's servers."

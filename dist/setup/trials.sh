@@ -8,6 +8,7 @@ trial=/run/omen-setup-trial
 trial_drop_in=/run/systemd/system/omen-backup.service.d/omen-setup-trial.conf
 lost_alert=/var/lib/omen-status/alert-failed
 lost_heartbeat=/var/lib/omen-status/heartbeat-failed
+failed_test=/var/lib/omen-status/restore-test-failed # "omen status" reports it
 
 begin_trial() {
 	remove_trial # of a run that was killed
@@ -46,17 +47,36 @@ run_like_timer() {
 try_alert() {
 	case $1 in
 	/*) set -- --property=TimeoutStartSec=30 "$1" ;;
-	*) set -- --property=EnvironmentFile="-$2" "$(command -v omen)" job alert --to="$1" ;;
+	*:* | *@*) set -- --property=EnvironmentFile="-$2" "$(command -v omen)" job alert --to="$1" ;;
+	*) set -- --property=TimeoutStartSec=30 "$1" ;;
 	esac
 	start_unit omen-alert-test.service run_like_timer --unit=omen-alert-test \
 		--setenv=OMEN_LEVEL=warning --setenv=OMEN_KIND=test --setenv=OMEN_HOST="$(uname -n)" --setenv=OMEN_CERTIFICATE= \
 		--setenv=OMEN_REASON='omen-setup has sent this test' "$@"
 }
 
+# try_saved_alerts tests each target that describe_machine has found in the jobs' settings.
+try_saved_alerts() {
+	try_saved_alert "$(described status_alert)" "$status_settings" || return
+	[ "$(described backup_alert)" = "$(described status_alert)" ] || try_saved_alert "$(described backup_alert)" "$backup_settings"
+}
+
+try_saved_alert() {
+	[ -n "$1" ] || return 0
+	echo "Sending a test alert. Check that it reaches you."
+	try_alert "$@"
+}
+
 # try_heartbeat TARGET
 try_heartbeat() {
 	start_unit omen-heartbeat-test.service run_like_timer --unit=omen-heartbeat-test \
 		--property=EnvironmentFile="-$status_settings" "$(command -v omen)" job heartbeat --to="$1"
+}
+
+try_saved_heartbeat() {
+	case $(described heartbeat) in '' | none) return 0 ;; esac
+	echo "Sending a heartbeat."
+	try_heartbeat "$(described heartbeat)"
 }
 
 is_idle() { ! systemctl show --value --property=ActiveState "$1" | grep -q activating; }
@@ -75,19 +95,23 @@ run_job() {
 	start_unit "$1" systemctl start "$1"
 }
 
-# try_backup FILE runs the backup with the settings in a file. The job also sees them in place of its own file, so
-# that its archive has them. The unit deletes them, so no later run uses them if this command is killed.
+# try_backup FILE [NAME=VALUE...] runs the backup with the settings in a file, and with further variables. The job
+# sees the file in place of its own, so that its archive has the settings. The unit deletes them all, so no later
+# run uses them if this command is killed.
 try_backup() {
 	mkdir -p "${trial_drop_in%/*}"
 	cat >"$trial_drop_in" <<END || die "cannot prepare the test of the backup"
 [Service]
 EnvironmentFile=-$trial/backup.env
+EnvironmentFile=-$trial/variables.env
 BindReadOnlyPaths=-$trial/backup.env:$backup_settings
-ExecStopPost=+/bin/rm -f $trial/backup.env
+ExecStopPost=+/bin/rm -f $trial/backup.env $trial/variables.env
 END
 	systemctl daemon-reload || die "cannot prepare the test of the backup"
 	await_idle omen-backup.service
 	install -m 0600 "$1" "$trial/backup.env" || die "cannot prepare the test of the backup"
+	shift
+	printf '%s\n' "$@" >"$trial/variables.env"
 	trial_status=0
 	run_job omen-backup.service || trial_status=$?
 	remove_trial_drop_in

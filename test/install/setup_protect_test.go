@@ -18,7 +18,7 @@ rm -rf /etc/omen; mkdir -p /etc/omen /etc/omen-programs; cp -r "$dist/backup" /u
 mount -t tmpfs tmpfs /var/log; mount -t tmpfs tmpfs /var/tmp
 echo '{}' >audit; echo '"node_id"' >peers; echo '[]' >policies; : >lookup
 stub systemctl 'case "$*" in *EnvironmentFiles*) cat units ;; *User*) echo root ;; *ExecMainStatus*) cat omen-status.service ;; *ActiveState*) ;;
-is-enabled*) cat enabled 2>/dev/null ;; start*) echo "$*" >>calls; . ./during-job; test ! -e $2 ;; *) echo "$*" >>calls ;; esac'
+is-enabled*--quiet*timer) grep -q "^enable .* $3" calls ;; is-enabled*) cat enabled 2>/dev/null ;; start*) echo "$*" >>calls; . ./during-job; test ! -e $2 ;; *) echo "$*" >>calls ;; esac'
 : >during-job
 stub journalctl true
 stub scp true

@@ -3,6 +3,8 @@
 package operator
 
 import (
+	"encoding/base64"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,4 +35,46 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	if files := must.Get(filepath.Glob(dir + "/*"))(t); !slices.Equal(files, []string{old}) {
 		t.Errorf("the directory has %q", files)
 	}
+}
+
+func TestApplyStoresItsFileAndOnlyChangesNeedBackup(t *testing.T) {
+	f := server.NewFleet(t)
+	f.StoreJoinDocument()
+	text := fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.example.test\"\n", f.NewHost("web").ID)
+	marker := f.Read("auth/tpm/changes")["marker"]
+	want := func(isChanged bool, stored string) {
+		t.Helper()
+		before := marker
+		marker = f.Read("auth/tpm/changes")["marker"]
+		content, _ := base64.StdEncoding.DecodeString(fmt.Sprint(f.Read("auth/tpm/fleet-file")["content"]))
+		if (marker != before) != isChanged || !strings.HasSuffix(string(content), stored) {
+			t.Errorf("the marker has changed: %t; the file is %q", marker != before, content)
+		}
+	}
+	restoreToken := useOperatorToken(t, f)
+	file := writeFleetFile(t, text)
+	runOmen(t, "", "apply", "-y", "-f", file).expect(0)
+	want(true, text)
+	runOmen(t, "", "apply", "-y", "-f", file).expect(0)
+	runOmen(t, "", "status", "-f", file)
+	want(false, text)
+	renamed := strings.Replace(text, "web.example", "www.example", 1)
+	runOmen(t, "n\n", "apply", "-f", writeFleetFile(t, renamed)).expectAbsent("backups will lack")
+	want(false, text)
+	runOmen(t, "", "apply", "-y", "-f", writeFleetFile(t, text+"# a comment\n")).expect(0)
+	want(true, text+"# a comment\n")
+	restoreToken()
+
+	for _, policy := range []string{"omen-status", "omen-on-call", "omen-host-web"} {
+		if got := f.Capabilities([]string{policy}, []string{"auth/tpm/fleet-file"})["auth/tpm/fleet-file"]; !slices.Equal(got, []string{"deny"}) {
+			t.Errorf("%s may %q the file", policy, got)
+		}
+	}
+	f.Write("sys/policies/acl/older", map[string]any{"policy": `path "auth/tpm/fleet-file" { capabilities = ["deny"] }`})
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator", "older"))
+	runOmen(t, "", "apply", "-y", "--prune", "-f", writeFleetFile(t, renamed)).expect(0, "backups will lack this version")
+	want(true, text+"# a comment\n")
+	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+	runOmen(t, "", "quarantine", "web", "-y").expect(0)
+	want(true, text+"# a comment\n")
 }

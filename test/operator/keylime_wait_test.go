@@ -13,7 +13,7 @@ import (
 func TestWaitSkipsHostThatNeedsCommand(t *testing.T) {
 	f := newKeylimeFleet(t)
 	f.reportNode(keylimestate.Failing, keylimestate.Findings{})
-	f.omen("apply -y --wait 1h --without tenant").expect(10, "omen enable node", "did not wait for node, because attestation needs another command")
+	f.omen("apply -y --wait 1h --without tenant").expect(10, "omen enable node", "did not wait for node, because no wait can help")
 }
 
 func TestWaitIgnoresPollFromBeforeVisit(t *testing.T) {

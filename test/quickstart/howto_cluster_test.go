@@ -44,7 +44,7 @@ func TestClusterRestorePage(t *testing.T) {
 
 	// The steps must also work for an operator whose shell points to a standby.
 	f.bao.mustRun("echo export BAO_ADDR=https://bao2.example.test:8200 >>.profile")
-	f.run(t, page{path: "docs/outages.md#1-restore-on-the-active-node"})
+	f.run(t, page{path: "docs/reference/restore.md#1-restore-on-the-active-node"})
 	for _, standby := range standbys {
 		restartStandby(t, f, standby)
 	}
@@ -59,7 +59,7 @@ func TestClusterRestorePage(t *testing.T) {
 	// The daemon may still be retrying a login, for which it locks the software TPM.
 	f.web3.mustRun("systemctl stop omen-agent && omen-agent renew")
 	f.web3.mustRun("ip route del unreachable " + hostAddress("bao") + " && systemctl start omen-agent")
-	f.run(t, page{path: "docs/outages.md#bring-the-hosts-up-to-date"})
+	f.run(t, page{path: "docs/reference/restore.md#bring-the-hosts-up-to-date"})
 	wantServed(t, f.bao.mustRun("omen ca --pem"), "web3", "web3.example.test")
 }
 
@@ -98,7 +98,7 @@ func restartStandby(t *testing.T, f *pageFleet, standby *debianHost) {
 	renamed := standby.forTest(t)
 	renamed.name = "bao2"
 	f.run(t, page{
-		path:   "docs/outages.md#2-restart-each-standby",
+		path:   "docs/reference/restore.md#2-restart-each-standby",
 		values: map[string]string{"UNSEAL_KEY": f.bao.unsealKey, "bao2": standby.name},
 		events: map[string]func(*pageRun){"standbyListens": func(*pageRun) { standby.waitForMessage("bao status", "Sealed") }},
 	}, renamed)

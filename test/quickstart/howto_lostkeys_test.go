@@ -29,7 +29,7 @@ func TestLostKeyOrTokenPage(t *testing.T) {
 			bao.mustRun("bao operator rotate-keys -cancel && systemctl restart openbao.service && bao operator unseal " + f.unsealKey)
 			bao.waitForSuccess("bao scan kv/metadata")
 
-			f.runHowTo(t, "docs/outages.md#before-a-restore-save-newer-secrets", map[string]func(*pageRun){"secretStored": func(*pageRun) {}})
+			f.runHowTo(t, "docs/reference/restore.md#before-a-restore-save-newer-secrets", map[string]func(*pageRun){"secretStored": func(*pageRun) {}})
 		},
 		"newServer": func(*pageRun) {
 			key, token := bao.resetOpenBao(openbaoConfig)

@@ -45,7 +45,7 @@ func (f *operatedFleet) outliveOldCertificates() {
 
 func (f *operatedFleet) checkBackupPage(t *testing.T) {
 	f.bao.mustRun("bao operator raft snapshot save openbao.snap")
-	f.runHowTo(t, "docs/outages.md#back-up-and-restore", map[string]func(*pageRun){
+	f.runHowTo(t, "docs/reference/restore.md", map[string]func(*pageRun){
 		"secretStored": func(*pageRun) {
 			f.bao.mustRun("bao secrets enable -path=kv kv-v2")
 			f.bao.waitForSuccess("bao kv put kv/shared/app password=newer")

@@ -26,7 +26,7 @@ func keylimeRestorePage() page {
 }
 
 func plainRestorePage(section string) page {
-	return page{path: "docs/outages.md#restore-a-plain-snapshot", sections: []string{"Restore a plain snapshot", section}}
+	return page{path: "docs/reference/restore.md#restore-a-plain-snapshot", sections: []string{"Restore a plain snapshot", section}}
 }
 
 const (
@@ -47,8 +47,7 @@ type lossSite struct {
 	sshDir  string // the operator's own copy of /root/.ssh
 }
 
-// TestRestoreOfQuickStartSite loses the machine that runs both OpenBao and Keylime's servers.
-func TestRestoreOfQuickStartSite(t *testing.T) {
+func newUsedQuickStartSite(t *testing.T) *lossSite {
 	quick := newMachinesOfQuickStart(t)
 	quick.node.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", imaListConfig)
 	quick.followQuickStart()
@@ -58,6 +57,12 @@ func TestRestoreOfQuickStartSite(t *testing.T) {
 	quick.uuid = quick.mustRun(verifierAgentCommand + " | grep -oE '[0-9a-f-]{36,}'")
 	s := &lossSite{separateSite: &separateSite{containerSite: quick, servers: quick.keylimeEnv, image: buildKeylimeImage(t, quick.tools)}}
 	s.useSite()
+	return s
+}
+
+// TestRestoreOfQuickStartSite loses the machine that runs both OpenBao and Keylime's servers.
+func TestRestoreOfQuickStartSite(t *testing.T) {
+	s := newUsedQuickStartSite(t)
 	s.saveBackups(s.debianHost)
 	s.rebootNode(func() { s.destroy(s.debianHost) })
 
@@ -104,11 +109,9 @@ func TestRestoreOfSeparateMachines(t *testing.T) {
 	s.wantFleetBack()
 	s.wantSafeguards(s.debianHost)
 
-	fleetFile := s.mustRun("cat fleet.toml")
 	s.destroy(s.debianHost)
 	s.replaceBao("web5")
 	s.mustRun("mv openbao-*.snap openbao.snap && rm ./*.zip")
-	s.WriteFile("/root/fleet.toml", fleetFile+"\n")
 	s.followRestore(plainRestorePage("If the machine ran only OpenBao"), "bao")
 	s.node.expect(0, "omen-agent renew && "+secretOnNode, "from-the-backup")
 	s.expect(0, timersAreOn+" && systemctl start omen-backup.service && cat /etc/omen/backup.env", "^active active active$", "bao.example.test:8200")
@@ -162,8 +165,8 @@ func (s *lossSite) protectKeylimeMachine() {
 	s.expect(10, asTimer, "^keylime +problem +OpenBao no longer has the key")
 
 	s.giveSitePrograms(h)
-	h.writePrivateFile("/run/token", s.rootToken)
-	h.mustRun(guideAddress + "BAO_CACERT=/etc/openbao-ca.pem BAO_TOKEN_PATH=/run/token omen-setup protect --alert omen-alert --copy omen-copy && rm /run/token")
+	h.writePrivateFile("/root/admin-token", s.rootToken)
+	h.mustRun(guideAddress + "BAO_CACERT=/etc/openbao-ca.pem BAO_TOKEN_PATH=/root/admin-token omen-setup protect --alert omen-alert --copy omen-copy && rm /root/admin-token")
 	s.waitForSuccess(asTimer + " >status && ! grep keylime: status")
 }
 
@@ -239,13 +242,16 @@ func (s *lossSite) followRestore(p page, machine string) {
 	s.values["TIME"] = archiveTimePattern.FindString(filepath.Base(archives[0]))
 	s.values["UNSEAL_KEY"] = s.unsealKey
 	p.values = s.values
-	p.events = map[string]func(*pageRun){"nameMoved": func(*pageRun) {
-		if _, err := os.Stat(s.RootDir() + "/root/.ssh/id_ed25519"); err != nil {
-			nstest.Run(s.t, "cp", "-aT", s.sshDir, s.RootDir()+"/root/.ssh")
-			s.mustRun("sed -i 's/^10.99.0.99 /" + hostAddress("bao") + " /' /etc/hosts && echo '. /etc/profile.d/openbao.sh' >>.profile")
-		}
-	}}
+	p.events = map[string]func(*pageRun){"nameMoved": func(*pageRun) { s.moveName() }}
 	runPage(s.t, s.tools.Module, p, s.servers.debianHost, s.debianHost)
+}
+
+// moveName gives a new machine OpenBao's name and root's SSH key.
+func (s *lossSite) moveName() {
+	if _, err := os.Stat(s.RootDir() + "/root/.ssh/id_ed25519"); err != nil {
+		nstest.Run(s.t, "cp", "-aT", s.sshDir, s.RootDir()+"/root/.ssh")
+		s.mustRun("sed -i 's/^10.99.0.99 /" + hostAddress("bao") + " /' /etc/hosts && echo '. /etc/profile.d/openbao.sh' >>.profile")
+	}
 }
 
 // wantFleetBack checks that every host renews, and is attested under its policy.

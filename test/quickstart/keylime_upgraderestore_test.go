@@ -253,7 +253,7 @@ func (s *upgradedSite) protect() {
 	s.expect(0, "omen-setup protect && systemctl start omen-backup.service && ls /var/tmp/offsite", `^omen-bao-.*zip$`)
 	s.expect(0, "rm /var/tmp/mail && omen-setup protect --alert /usr/local/bin/omen-alert --copy /usr/local/bin/omen-copy && cat /var/tmp/mail", "^warning test")
 	wantLines(s.t, before, s.mustRun(ownFiles))
-	s.expect(0, "omen backup decrypt $(ls /var/tmp/offsite/*.zip | tail -n 1) | tar -t", "applied-fleets.json$", "cv_data.sqlite$", "omen-alert$")
+	s.expect(0, "omen backup decrypt $(ls /var/tmp/offsite/*.zip | tail -n 1) | tar -t", "cv_data.sqlite$", "omen-alert$")
 }
 
 // replaceUpdatesTimer follows the changelog, whose steps are prose. The node needs no reboot, because it already measures programs.

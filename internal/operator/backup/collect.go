@@ -39,6 +39,9 @@ type collector struct {
 	Machine
 	manifest *Manifest
 	caFile   string
+
+	needsAppliedFleets bool
+
 	files    *tar.Writer
 	added    map[string]bool
 	part     string // names the part that is being saved
@@ -51,7 +54,9 @@ func (c *collector) collect(ctx context.Context, files *tar.Writer) {
 	c.added = map[string]bool{}
 	c.savePart("the name of the machine's host", c.findHost)
 	c.savePart("the settings of Omen's jobs", c.addJobs)
-	c.savePart("the fleet file", c.addFleetFiles)
+	if c.needsAppliedFleets {
+		c.savePart("the fleet file", func() error { return safefs.IgnoreNotExist(c.addFile(MachineFiles, AppliedFleetsFile)) })
+	}
 	if c.manifest.OpenBao != nil {
 		c.savePart("OpenBao's configuration", c.addOpenBao)
 	}
@@ -94,10 +99,10 @@ func (c *collector) findHost() error {
 
 func (c *collector) addJobs() error {
 	// A restored machine gets new keys, because the lost machine's may be in other hands.
-	isKey := func(name string) bool { return name == settingsFile || name == signingKeyFile }
-	c.addTree(MachineFiles, ConfigDir, isKey)
+	// The tokens are saved so that the restore can revoke them.
+	c.addTree(MachineFiles, ConfigDir, IsKeyFile)
 	c.addTree(MachineFiles, Profile, nil)
-	c.addUnits("omen-backup.service", "omen-backup.timer", "omen-status.service", "omen-status.timer")
+	c.addUnits("omen-backup.service", "omen-backup.timer", "omen-backup-changes.service", "omen-backup-changes.timer", "omen-status.service", "omen-status.timer")
 	for _, file := range []string{BackupEnvironment, StatusEnvironment} {
 		variables, err := c.ReadEnvironment(file)
 		c.fail(err)

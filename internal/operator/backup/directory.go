@@ -13,7 +13,8 @@ import (
 const (
 	timeLayout    = "20060102T150405Z"
 	archiveSuffix = ".zip"
-	retention     = 14 * 24 * time.Hour
+	day           = 24 * time.Hour
+	retention     = 14 * day
 )
 
 func snapshotName(t time.Time) string { return "openbao-" + t.UTC().Format(timeLayout) + ".snap" }
@@ -50,14 +51,19 @@ func list(dir string) (files []savedFile, err error) {
 	return files, err
 }
 
+// listOwn leaves out the archives of other machines.
+func listOwn(dir, machine string) ([]savedFile, error) {
+	files, err := list(dir)
+	return slices.DeleteFunc(files, func(f savedFile) bool { return !f.isSnapshot() && f.machine != machine }), err
+}
+
 // prune deletes the machine's files that are older than the retention. It keeps the newest complete backup, and
 // the newest snapshot, which is all that a machine without keys has.
 func prune(dir, machine string, now time.Time) (deleted int, err error) {
-	files, err := list(dir)
+	files, err := listOwn(dir, machine)
 	if err != nil {
 		return 0, err
 	}
-	files = slices.DeleteFunc(files, func(f savedFile) bool { return !f.isSnapshot() && f.machine != machine })
 	complete := slices.IndexFunc(files, isCompleteArchive)
 	newestSnapshot := slices.IndexFunc(files, savedFile.isSnapshot)
 	for i, file := range files {
@@ -78,6 +84,42 @@ func prune(dir, machine string, now time.Time) (deleted int, err error) {
 		deleted++
 	}
 	return deleted, nil
+}
+
+// thin deletes the backups that were saved during the runs, and are older than a day. Of each day in UTC, it keeps
+// the newest complete one, or all if none is complete.
+func thin(dir, machine string, runs []period, now time.Time) error {
+	files, err := listOwn(dir, machine)
+	if err != nil {
+		return err
+	}
+	byDay := map[time.Time][]savedFile{}
+	for _, file := range files {
+		if slices.ContainsFunc(runs, func(run period) bool { return run.contains(file.time) }) {
+			start := file.time.Truncate(day)
+			byDay[start] = append(byDay[start], file)
+		}
+	}
+	for _, files := range byDay {
+		kept := newestComplete(files)
+		for _, file := range files {
+			if kept < 0 || file.time.Equal(files[kept].time) || now.Sub(file.time) <= day {
+				continue
+			}
+			if err := os.Remove(file.path); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// newestComplete returns an index, or -1. Without any archive, a snapshot is a complete backup.
+func newestComplete(files []savedFile) int {
+	if !slices.ContainsFunc(files, func(f savedFile) bool { return !f.isSnapshot() }) {
+		return 0
+	}
+	return slices.IndexFunc(files, isCompleteArchive)
 }
 
 // isCompleteArchive reports whether a file is an archive that lacks no part, and whose snapshot exists.

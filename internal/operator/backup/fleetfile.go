@@ -5,77 +5,46 @@ package backup
 import (
 	"encoding/json/v2"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 
+	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// appliedFleetsFile holds an appliedFleets.
-const appliedFleetsFile = "/var/lib/omen/applied-fleets.json"
+// AppliedFleetsFile has the files that root applied on this machine, from the time before OpenBao stored them.
+// Nothing writes it.
+const AppliedFleetsFile = "/var/lib/omen/applied-fleets.json"
 
-type appliedFleets struct {
-	Version int         `json:"version"`
-	Files   []FleetFile `json:"files"` // the most recent is last
-}
-
-// A FleetFile is the file of a fleet's last apply. It has the content too, because the operator may have
-// applied a temporary file, or may be in the middle of an edit when the job runs.
-type FleetFile struct {
-	// Address and Namespace identify the fleet, so that an apply to staging does not replace production's file.
-	Address   string `json:"address"`
+// An AppliedFleet is one entry of [AppliedFleetsFile].
+type AppliedFleet struct {
 	Namespace string `json:"namespace"`
 	Path      string `json:"path"`
 	Content   []byte `json:"content"`
 }
 
-// RecordFleetFile keeps a copy of a fleet file for the machine's backups.
-func (m Machine) RecordFleetFile(file FleetFile) (err error) {
-	if file.Path, err = filepath.Abs(file.Path); err != nil {
-		return err
+// ParseAppliedFleets returns the entries of [AppliedFleetsFile], newest first. text is nil for a missing file.
+func ParseAppliedFleets(text []byte) ([]AppliedFleet, error) {
+	if text == nil {
+		return nil, nil
 	}
-	if info, err := os.Stat(file.Path); err != nil || !info.Mode().IsRegular() { // such as a pipe
-		file.Path = "/root/fleet.toml"
+	var applied struct {
+		Files []AppliedFleet `json:"files"`
 	}
-	files, err := m.FleetFiles()
-	if err != nil {
-		return err
-	}
-	files = slices.DeleteFunc(files, func(old FleetFile) bool { return old.Address == file.Address && old.Namespace == file.Namespace })
-	text, err := json.Marshal(appliedFleets{Version: formatVersion, Files: append(files, file)})
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(m.Path(appliedFleetsFile)), 0o700); err != nil {
-		return err
-	}
-	return safefs.WriteFileSynced(m.Path(appliedFleetsFile), text, 0o600)
-}
-
-// FleetFiles returns what [Machine.RecordFleetFile] has kept. The most recent file is last.
-func (m Machine) FleetFiles() ([]FleetFile, error) {
-	text, err := readOptional(m.Path(appliedFleetsFile))
-	if err != nil || text == nil {
-		return nil, err
-	}
-	var applied appliedFleets
 	if err := json.Unmarshal(text, &applied); err != nil {
-		return nil, fmt.Errorf("%s: %w", appliedFleetsFile, err)
+		return nil, fmt.Errorf("%s: %w", AppliedFleetsFile, err)
 	}
+	slices.Reverse(applied.Files)
 	return applied.Files, nil
 }
 
-func (c *collector) addFleetFiles() error {
-	files, err := c.FleetFiles()
-	if err != nil {
-		return err
+// hasAllFleetFiles reports whether OpenBao is known to have a newer file for each entry of [AppliedFleetsFile].
+func (m Machine) hasAllFleetFiles(bao *openbao.Client) bool {
+	text, readErr := readOptional(m.Path(AppliedFleetsFile))
+	applied, parseErr := ParseAppliedFleets(text)
+	isLacking := func(fleet AppliedFleet) bool {
+		return !bao.Child().WithNamespace(fleet.Namespace).FindMounts().Changes().HasFleetFile
 	}
-	if len(files) == 0 && c.manifest.OpenBao != nil {
-		c.leaveOut(`the fleet file, because root has not run "omen apply" on this machine since the backup was set up`)
-	}
-	c.addTree(MachineFiles, appliedFleetsFile, nil)
-	return nil
+	return readErr == nil && parseErr == nil && !slices.ContainsFunc(applied, isLacking)
 }
 
 // readOptional returns nil for a file that does not exist.

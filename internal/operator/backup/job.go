@@ -23,8 +23,14 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// snapshotTokenFile exists if the job takes snapshots, whether or not OpenBao runs from its package on this machine.
-const snapshotTokenFile = ConfigDir + "/backup.token" //nolint:gosec // a path
+// The tokens of the machine's jobs.
+//
+//nolint:gosec // paths
+const (
+	// SnapshotTokenFile exists if the job takes snapshots, whether or not OpenBao runs from its package on this machine.
+	SnapshotTokenFile = ConfigDir + "/backup.token"
+	StatusTokenFile   = ConfigDir + "/status.token"
+)
 
 // A Job saves one backup of a machine.
 type Job struct {
@@ -72,15 +78,16 @@ func (j Job) Run(ctx context.Context) (Result, error) {
 		recordErr = backupstate.RecordMovedBackup(j.Dir)
 	}
 	_, pruneErr := prune(j.Dir, j.Name, j.Now)
-	return result, errors.Join(keysErr, saveErr, recordErr, pruneErr)
+	thinErr := thin(j.Dir, j.Name, j.readChanges().Runs, j.Now)
+	return result, errors.Join(keysErr, saveErr, recordErr, pruneErr, thinErr)
 }
 
 // optionalKeys returns nil for a machine whose archive is not set up.
-func (j Job) optionalKeys() (*machineKeys, error) {
-	if !j.IsSetUp() {
+func (m Machine) optionalKeys() (*machineKeys, error) {
+	if !m.IsSetUp() {
 		return nil, nil
 	}
-	keys, err := j.readKeys()
+	keys, err := m.readKeys()
 	if err != nil {
 		return nil, errhint.Errorf(setupHint, "read the backup's keys: %w", err)
 	}
@@ -110,9 +117,12 @@ func (j Job) saveMakingRoom(ctx context.Context, keys *machineKeys) (Result, err
 // saveFiles returns the files that it has saved, also after an error. keys may be nil.
 func (j Job) saveFiles(ctx context.Context, keys *machineKeys) (result Result, err error) {
 	manifest := &Manifest{Machine: j.Name, Time: j.Now.UTC().Truncate(time.Second)}
+	c := &collector{Machine: j.Machine, manifest: manifest, caFile: j.CAFile, needsAppliedFleets: true}
 	var snapshot []string
 	if j.takesSnapshot(keys) {
-		path, err := j.saveSnapshot(manifest, keys)
+		bao := j.Connect().WithNamespace("")
+		c.needsAppliedFleets = !j.hasAllFleetFiles(bao)
+		path, err := j.saveSnapshot(bao, manifest, keys)
 		if errors.Is(err, errSnapshotLacksKey) { // no restore could decrypt an archive
 			return Result{Files: []string{path}}, err
 		}
@@ -122,7 +132,7 @@ func (j Job) saveFiles(ctx context.Context, keys *machineKeys) (result Result, e
 		snapshot = []string{path}
 	}
 	if keys != nil {
-		result.Files, err = j.saveArchive(ctx, manifest, keys)
+		result.Files, err = j.saveArchive(ctx, c, keys)
 	}
 	result.Files = append(result.Files, snapshot...)
 	result.LeftOut = manifest.LeftOut
@@ -130,18 +140,17 @@ func (j Job) saveFiles(ctx context.Context, keys *machineKeys) (result Result, e
 }
 
 // takesSnapshot reports whether the job saves OpenBao's storage. Without keys, that is all that it can save.
-func (j Job) takesSnapshot(keys *machineKeys) bool {
-	return keys == nil || keys.HasOpenBao || exists(j.Path(snapshotTokenFile))
+func (m Machine) takesSnapshot(keys *machineKeys) bool {
+	return keys == nil || keys.HasOpenBao || exists(m.Path(SnapshotTokenFile))
 }
 
 // errSnapshotLacksKey occurs after a restore of a snapshot from before the key.
 var errSnapshotLacksKey = errors.New("OpenBao no longer has the key of this machine's backups, so only the snapshot was saved") //nolint:staticcheck // OpenBao is a name
 
-func (j Job) saveSnapshot(manifest *Manifest, keys *machineKeys) (path string, err error) {
-	bao := j.Connect().WithNamespace("")
+func (j Job) saveSnapshot(bao *openbao.Client, manifest *Manifest, keys *machineKeys) (path string, err error) {
 	status := bao.SealStatus()
 	if status.Storage != "" && status.Storage != "raft" {
-		return "", errhint.Errorf(`see "Back up without Raft" in /usr/share/doc/omen/docs/outages.md`,
+		return "", errhint.Errorf(`see "Back up without Raft" in /usr/share/doc/omen/docs/reference/restore.md`,
 			"OpenBao's storage type is %s, but only integrated storage (Raft) has snapshots", status.Storage)
 	}
 	bao.RenewToken()
@@ -176,11 +185,10 @@ func (j Job) saveSnapshot(manifest *Manifest, keys *machineKeys) (path string, e
 }
 
 // saveArchive returns the archive's path, if it has saved one. That archive lacks a part if err is not nil.
-func (j Job) saveArchive(ctx context.Context, manifest *Manifest, keys *machineKeys) (paths []string, err error) {
-	c := &collector{Machine: j.Machine, manifest: manifest, caFile: j.CAFile}
-	path, err := j.save(archiveName(j.Name, manifest.Time), func(file *os.File) error {
+func (j Job) saveArchive(ctx context.Context, c *collector, keys *machineKeys) (paths []string, err error) {
+	path, err := j.save(archiveName(j.Name, c.manifest.Time), func(file *os.File) error {
 		buffer := bufio.NewWriterSize(file, 1<<20)
-		err := writeArchive(buffer, keys, manifest, func(files *tar.Writer) error {
+		err := writeArchive(buffer, keys, c.manifest, func(files *tar.Writer) error {
 			c.collect(ctx, files)
 			return ctx.Err()
 		})

@@ -193,3 +193,33 @@ func TestMovedBackupLeavesRecord(t *testing.T) {
 		t.Errorf("the directory has %v", entries)
 	}
 }
+
+func TestOnlyBackupsOfChangesAreThinned(t *testing.T) {
+	m, _ := withKeys(t, newMachine(t, nil))
+	keys := must.Get(m.readKeys())(t)
+	dir, midnight := t.TempDir(), time.Now().Truncate(day).Add(-3*day)
+	at := func(hour int) time.Time { return midnight.Add(time.Duration(hour) * time.Hour) }
+	archive := func(hour int) string { return filepath.Join(dir, archiveName(m.Name, at(hour))) }
+	nightly, incomplete := []int{2, 23}, []int{12, 30, 31}
+	caused := append([]int{10, 11, 50, 60, 61, 62}, incomplete...)
+	var state changesState
+	for _, hour := range slices.Concat(nightly, caused) {
+		manifest := &Manifest{Time: at(hour)}
+		if slices.Contains(incomplete, hour) {
+			manifest.Failed = []string{"a part"}
+		}
+		var content bytes.Buffer
+		must.OK(t, writeArchive(&content, keys, manifest, func(*tar.Writer) error { return nil }))
+		must.OK(t, os.WriteFile(archive(hour), content.Bytes(), 0o600))
+		if slices.Contains(caused, hour) {
+			state.Runs = append(state.Runs, period{at(hour), at(hour).Add(time.Minute)})
+		}
+	}
+	state.Version = formatVersion
+	must.OK(t, m.writeChanges(state))
+	must.Get(Job{Machine: m, Dir: dir, Now: at(80)}.Run(t.Context()))(t)
+	deleted := lists.Filter(slices.Concat(nightly, caused), func(hour int) bool { return !exists(archive(hour)) })
+	if !slices.Equal(deleted, []int{10, 50, 12}) {
+		t.Errorf("the backups of the hours %v are deleted", deleted)
+	}
+}

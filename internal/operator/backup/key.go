@@ -54,6 +54,9 @@ type keyRecord struct {
 	HasOpenBao bool   `json:"has_openbao"`
 }
 
+// IsKeyFile reports whether one of the machine's files holds the keys of its archives.
+func IsKeyFile(name string) bool { return name == settingsFile || name == signingKeyFile }
+
 func keyPath(id string) string { return KeysPath + "/" + id }
 
 // ListKeyIDs returns the IDs of the keys with which OpenBao can decrypt an archive.

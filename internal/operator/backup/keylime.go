@@ -142,6 +142,22 @@ func (m Machine) findDatabase(server keylimeServer, dataDir string) (name, file 
 	return server.database, m.Path(file), nil
 }
 
+// findVerifierDatabase returns no file unless the machine has a verifier whose SQLite database exists.
+func (m Machine) findVerifierDatabase(ctx context.Context) (file, dataDir string, err error) {
+	servers := m.keylimeServers()
+	i := slices.IndexFunc(servers, func(s keylimeServer) bool { return s.Name == keylime.Verifier })
+	if i < 0 {
+		return "", "", nil
+	}
+	if dataDir, err = m.KeylimeDataDir(ctx); err != nil {
+		return "", "", err
+	}
+	if _, file, err = m.findDatabase(servers[i], dataDir); err != nil || !exists(file) {
+		return "", "", err
+	}
+	return file, dataDir, nil
+}
+
 // VerifierDatabaseName returns the name that the verifier's database has in [KeylimeData] under the machine's settings.
 func (m Machine) VerifierDatabaseName() (string, error) {
 	profile, _ := keylime.Find(keylime.Verifier) // a built-in profile

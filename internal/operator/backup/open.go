@@ -24,7 +24,7 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-const damagedHint = "copy the backup again, or use another night's"
+const damagedHint = "copy the backup again, or use another one"
 
 // A Backup is a snapshot, an archive, or both.
 type Backup struct {
@@ -32,6 +32,9 @@ type Backup struct {
 	ArchivePath  string // empty for a plain snapshot
 	// Manifest has only Time and OpenBao for a plain snapshot.
 	Manifest Manifest
+
+	// SnapshotSize is the size of the snapshot without compression. Only [Open] sets it.
+	SnapshotSize uint64
 
 	manifestText, signature []byte
 }
@@ -54,6 +57,7 @@ func Open(path string) (*Backup, error) {
 	if err != nil {
 		return nil, errhint.Errorf(damagedHint, "%w", err)
 	}
+	b.SnapshotSize = snapshot.size
 	if b.ArchivePath == "" {
 		b.Manifest = Manifest{Time: snapshot.time, OpenBao: &OpenBaoPart{SnapshotSHA256: snapshot.sha256}}
 	}
@@ -74,8 +78,8 @@ func Find(path string) (*Backup, error) {
 		return nil, err
 	}
 	for _, file := range saved {
-		isSameNight := file.machine != "" && snapshotName(file.time) == filepath.Base(path)
-		if !isSameNight {
+		isSameBackup := file.machine != "" && snapshotName(file.time) == filepath.Base(path)
+		if !isSameBackup {
 			continue
 		}
 		b, err := openArchive(file.path)
@@ -200,13 +204,27 @@ func (b *Backup) ID() string {
 // LoadSnapshot replaces a server's storage with the snapshot. It fails afterwards if the file has changed
 // since [Open].
 func (b *Backup) LoadSnapshot(bao *openbao.Client) error {
+	return b.sendSnapshot(bao, bao.LoadSnapshot)
+}
+
+// VerifySnapshot has a server that was restored from the snapshot check the snapshot's sealed checksums. That
+// server loads the snapshot again, and is of no further use.
+func (b *Backup) VerifySnapshot(bao *openbao.Client) error {
+	err := b.sendSnapshot(bao, bao.LoadOwnSnapshot)
+	if openbao.IsResponseError(err) {
+		return errhint.Errorf("use a copy that nobody could have changed", "%s is not as OpenBao has saved it: %w", b.SnapshotPath, err)
+	}
+	return err
+}
+
+func (b *Backup) sendSnapshot(bao *openbao.Client, send func(io.Reader)) error {
 	file, err := os.Open(b.SnapshotPath)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 	digest := sha256.New()
-	bao.LoadSnapshot(io.TeeReader(file, digest))
+	send(io.TeeReader(file, digest))
 	if err := bao.Err(); err != nil {
 		return err
 	}

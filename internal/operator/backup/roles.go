@@ -18,7 +18,7 @@ import (
 // RunsOpenBao reports whether OpenBao's unit is turned on, or anything else has started an OpenBao with the
 // storage of [ServerConfigFile]. That file alone shows nothing, because the package with the bao command installs it.
 func (m Machine) RunsOpenBao(ctx context.Context) (bool, error) {
-	if m.isStorageInUse() {
+	if m.IsStorageInUse() {
 		return true, nil
 	}
 	if m.Root != "" { // systemd's units belong to the real root directory
@@ -28,8 +28,8 @@ func (m Machine) RunsOpenBao(ctx context.Context) (bool, error) {
 	return slices.ContainsFunc(states, service.State.IsTurnedOn), err
 }
 
-// isStorageInUse looks for the lock that OpenBao holds on its Raft storage.
-func (m Machine) isStorageInUse() bool {
+// IsStorageInUse looks for the lock that OpenBao holds on its Raft storage.
+func (m Machine) IsStorageInUse() bool {
 	config, err := m.ReadServerConfig()
 	if err != nil || config.DataDir == "" {
 		return false

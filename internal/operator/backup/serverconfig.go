@@ -21,6 +21,7 @@ type ServerConfig struct {
 	DataDir                    string // empty without Raft storage
 	StorageDir                 string // of any storage on a local disk
 	NodeID                     string
+	JoinsCluster               bool     // whether the storage has retry_join
 	Listener                   Listener // the first listener with a certificate
 	TLSFiles                   []string
 	AuditLogs                  []string // the files of the audit devices
@@ -57,6 +58,7 @@ func ParseServerConfig(text []byte) (config ServerConfig, err error) {
 	for _, raft := range blocks(file.Node, "storage", "raft") {
 		config.DataDir = setting(raft, "path")
 		config.NodeID = setting(raft, "node_id")
+		config.JoinsCluster = len(blocks(raft, "retry_join")) > 0
 	}
 	for _, kind := range []string{"raft", "pebbledb", "file"} {
 		for _, storage := range blocks(file.Node, "storage", kind) {

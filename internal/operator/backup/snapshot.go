@@ -9,6 +9,7 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,8 @@ type snapshotFacts struct {
 	sha256 string
 	time   time.Time // when OpenBao wrote the snapshot
 	hasKey bool      // whether it has the wanted key record
+	size   uint64    // without compression
+	nodes  int       // of the cluster at that time
 }
 
 // inspectSnapshot checks that a snapshot is complete. If keyID is not empty, it also looks for that key's
@@ -44,7 +47,7 @@ func readSnapshot(r io.Reader, keyID string) (facts snapshotFacts, err error) {
 	if err != nil {
 		return facts, err
 	}
-	finder := &textFinder{text: []byte("/keys/" + keyID)}
+	finder := newKeyFinder(keyID)
 	isSealed := false
 	for members := tar.NewReader(plain); ; {
 		header, err := members.Next()
@@ -56,10 +59,14 @@ func readSnapshot(r io.Reader, keyID string) (facts snapshotFacts, err error) {
 		}
 		facts.time = header.ModTime
 		isSealed = header.Name == "SHA256SUMS.sealed" // OpenBao writes it last
-		if keyID != "" {
-			if _, err := io.Copy(finder, members); err != nil { //nolint:gosec // the finder stores nothing
-				return facts, err
-			}
+		facts.size += uint64(header.Size)             //nolint:gosec // the reader rejects a negative size
+		if header.Name == "meta.json" {
+			facts.nodes, err = countNodes(members)
+		} else if keyID != "" {
+			_, err = io.Copy(finder, members) //nolint:gosec // the finder stores nothing
+		}
+		if err != nil {
+			return facts, err
 		}
 	}
 	if _, err := io.Copy(io.Discard, plain); err != nil { //nolint:gosec // gzip compares its checksum at the end
@@ -72,6 +79,15 @@ func readSnapshot(r io.Reader, keyID string) (facts snapshotFacts, err error) {
 	facts.hasKey = finder.isFound
 	return facts, nil
 }
+
+func countNodes(metadata io.Reader) (int, error) {
+	var meta struct{ Configuration struct{ Servers []struct{} } }
+	err := json.UnmarshalRead(io.LimitReader(metadata, maxTextSize), &meta)
+	return len(meta.Configuration.Servers), err
+}
+
+// newKeyFinder looks for the path of a key's record, in a snapshot or in OpenBao's storage.
+func newKeyFinder(keyID string) *textFinder { return &textFinder{text: []byte("/keys/" + keyID)} }
 
 // A textFinder records whether a text occurs in what is written to it.
 type textFinder struct {

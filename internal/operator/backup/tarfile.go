@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 
 	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/safefs"
@@ -68,8 +69,52 @@ func (c *collector) addFile(group Group, name string) error {
 	if err != nil {
 		return err
 	}
+	if err := c.addClosedAncestors(group, name); err != nil {
+		return err
+	}
+	if group != MachineFiles && isLinkIntoClosedDir(source) { // OpenBao's files must stay readable for its user
+		info = ownerOnly{info}
+	}
 	return c.addContent(group, name, source, info, content)
 }
+
+// addClosedAncestors adds each directory above a file that keeps other users out. A restore would otherwise create
+// it as an open one.
+func (c *collector) addClosedAncestors(group Group, name string) error {
+	for dir := path.Dir(path.Dir(name)); dir != "/"; dir = path.Dir(dir) {
+		info, err := os.Stat(c.Path(dir))
+		if err == nil && isClosed(info) {
+			err = c.addEntry(group, dir, info, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isClosed(dir fs.FileInfo) bool { return dir.Mode()&0o001 == 0 }
+
+// isLinkIntoClosedDir reports whether a symlink leads to a file that only a directory protects. The archive has
+// the content under the symlink's name, and so lacks that directory.
+func isLinkIntoClosedDir(source string) bool {
+	target, err := filepath.EvalSymlinks(source)
+	if err != nil {
+		return true
+	}
+	for dir := filepath.Dir(target); !strings.HasPrefix(source, dir+"/") && dir != "/"; dir = filepath.Dir(dir) {
+		if info, err := os.Stat(dir); err != nil || isClosed(info) {
+			return true
+		}
+	}
+	return false
+}
+
+// ownerOnly describes a file as if only its owner had access.
+type ownerOnly struct{ fs.FileInfo }
+
+// Mode implements fs.FileInfo.
+func (o ownerOnly) Mode() fs.FileMode { return o.FileInfo.Mode() &^ 0o077 }
 
 func (c *collector) leaveOutLargeFile(name string) {
 	c.leaveOut(fmt.Sprintf("%s, which is larger than %d MiB", name, maxFileSize>>20))

@@ -6,13 +6,11 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
 
-	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -60,21 +58,9 @@ func (m Machine) ownsDatabase(file, dataDir string) bool {
 // PrepareVerifierDatabase turns on the write-ahead log of a verifier that omen-setup has set up or restored. If
 // any other verifier's database lacks that log, it returns the database's path.
 func (m Machine) PrepareVerifierDatabase(ctx context.Context) (unprepared string, err error) {
-	servers := m.keylimeServers()
-	i := slices.IndexFunc(servers, func(s keylimeServer) bool { return s.Name == keylime.Verifier })
-	if i < 0 {
-		return "", nil
-	}
-	dataDir, err := m.KeylimeDataDir(ctx)
-	if err != nil {
+	file, dataDir, err := m.findVerifierDatabase(ctx)
+	if err != nil || file == "" || hasWriteAheadLog(file) {
 		return "", err
-	}
-	_, file, err := m.findDatabase(servers[i], dataDir)
-	if err != nil {
-		return "", err
-	}
-	if file == "" || !exists(file) || hasWriteAheadLog(file) {
-		return "", nil
 	}
 	if !m.ownsDatabase(file, dataDir) {
 		return file, nil

@@ -66,6 +66,7 @@ func OfListenerCAs(used, current *joindoc.Document) (found []Condition) {
 // Conditions of a secret that a host should have.
 const (
 	SecretWithoutValue Code = "secret-without-value"
+	SecretOnlyOnHost   Code = "secret-only-on-host"
 	SecretUnusable     Code = "secret-unusable"
 	SecretNotFetched   Code = "secret-not-fetched"
 	SecretServiceFault Code = "secret-service-fault"
@@ -75,6 +76,8 @@ const (
 // neither a value for the host nor a shared value.
 func OfSecret(s report.Secret, lacksValue bool) Code {
 	switch {
+	case s.OnlyCopyOf != "":
+		return SecretOnlyOnHost
 	case lacksValue:
 		return SecretWithoutValue
 	case s.State == report.SecretFailed:

@@ -31,6 +31,10 @@ func (c *checker) checkBackup(h *host) {
 	default:
 		c.add(NotChecked, StepJob, h.Name, "The host cannot tell whether its backup works.").withHint("To see why, run on the host: journalctl -u omen-agent.service")
 	}
+	if backup.HasFailedTest {
+		c.add(Problem, StepJob, h.Name, "The restore of this host could not send its test alert or its backup.").
+			withHint(`"omen-setup protect" on the host tests them again, and names the cause.`)
+	}
 	if backup.HasLowSpace {
 		c.add(Warning, StepJob, h.Name, "Less than a tenth, and less than 1 GB, is free on the disk of the host's backups.").withHint("Free some space.")
 	}

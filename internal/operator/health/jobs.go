@@ -38,6 +38,10 @@ func (c *checker) checkRisks() {
 	if risks.IsBackupOverdue {
 		c.addGlobalFinding(Warning, StepJob, nil, "The backup is overdue.").withHint("To see when it has last run, run: " + backupStatusCommand + retryHint(jobs.BackupUnit))
 	}
+	if risks.HasFailedTest {
+		c.addGlobalFinding(Problem, StepJob, nil, "The restore of this machine could not send its test alert, its backup or its heartbeat.").
+			withHint(`"omen-setup protect" tests them again, and names the cause.`)
+	}
 	if risks.IsHeartbeatLost {
 		c.addGlobalFinding(Problem, StepJob, nil, "%s could not send its last heartbeat, and tries again at its next run.", jobs.StatusUnit).
 			withHint("To see why, run: " + termsafe.Command("journalctl", "-u", jobs.StatusUnit))
@@ -53,6 +57,10 @@ func (c *checker) noteGaps() {
 	}
 	if c.Gaps.Value.Copy {
 		note("No backup of this machine is copied to another machine.", `"omen-setup protect --copy HOST:DIRECTORY" turns that on.`)
+	}
+	if c.Gaps.Value.Changes {
+		note("The backup runs only at night, because its token may not look for changes.",
+			`"omen-setup protect" replaces an expired token, and updates the policy omen-backup unless you have edited it.`)
 	}
 	if c.Gaps.Value.Heartbeat {
 		note("Nothing watches this machine, so no alert is sent if it dies.", `"omen-setup protect --heartbeat URL" changes that, and "--heartbeat none" ends this note.`)

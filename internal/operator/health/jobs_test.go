@@ -31,6 +31,7 @@ func TestRisksAreFindings(t *testing.T) {
 	for want, risks := range map[string]jobs.Risks{
 		"Only 39.0 MB of 8000.0 MB are free on the disk of /data": {LowDisks: []jobs.Disk{{Space: diskspace.Space{Free: 39e6, Total: 8e9}, Dirs: []string{"/data"}}}},
 		"The backup is overdue":                                   {IsBackupOverdue: true},
+		"could not send its test alert":                           {HasFailedTest: true},
 		"could not send its last heartbeat":                       {IsHeartbeatLost: true},
 	} {
 		f := newFixture(t)
@@ -57,6 +58,7 @@ func TestBackupOfKeylimesMachine(t *testing.T) {
 	}{
 		{saved, stored, "", true},
 		{report.Backup{State: report.BackupOff}, stored, "have no backup", true},
+		{report.Backup{State: report.BackupSaved, KeyID: "abc", HasFailedTest: true}, stored, "could not send its test alert", false},
 		{report.Backup{State: report.BackupFailed, KeyID: "abc"}, stored, "has failed", false},
 		{report.Backup{State: report.BackupOverdue, KeyID: "abc"}, stored, "is overdue", false},
 		{report.Backup{State: report.BackupUnknown}, stored, "cannot tell", false},

@@ -206,6 +206,7 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		}},
 		{Problem, "has no value", func(f *fixture) { f.Secrets.Value = nil }},
 		{Problem, "cannot use the secret", func(f *fixture) { f.web.Report.Secrets[0].State = report.SecretFailed }},
+		{Problem, "has the only copy", func(f *fixture) { f.web.Report.Secrets[0].OnlyCopyOf = report.OwnSecret }},
 		{Warning, "has not fetched", func(f *fixture) { f.web.Report.Secrets[0].State = report.SecretAbsent }},
 		{Warning, "does not fetch", func(f *fixture) { f.web.Report.Secrets = nil }},
 		{Problem, "Keylime state failing", func(f *fixture) {

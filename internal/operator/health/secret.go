@@ -16,6 +16,9 @@ import (
 // checkSecrets checks that every secret that a host fetches, or that the fleet file lists for it,
 // has a value.
 func (c *checker) checkSecrets() {
+	for _, h := range c.hosts {
+		c.checkOnlyCopies(h)
+	}
 	hosts := lists.Filter(c.hosts, func(h *host) bool { return h.CanRenew() && len(h.WantedSecrets(c.File)) > 0 })
 	if len(hosts) == 0 || !c.checkKV(hosts) {
 		return
@@ -28,6 +31,20 @@ func (c *checker) checkSecrets() {
 	for _, h := range hosts {
 		for _, name := range h.WantedSecrets(c.File) {
 			c.checkSecret(h, name, c.Secrets.Value)
+		}
+	}
+}
+
+// checkOnlyCopies needs no KV mount, which the restore may have lost too.
+func (c *checker) checkOnlyCopies(h *host) {
+	if h.Report == nil || !h.CanRenew() {
+		return
+	}
+	for _, secret := range h.Report.Secrets {
+		if secret.OnlyCopyOf != "" {
+			f := c.add(Problem, StepCheckIn, h.Name, "The host has the only copy of the secret %s, which a restore has lost.", secret.Name)
+			f.withHint(capitalize(planner.OnlyCopyHint(h.Name, secret))).Condition = condition.ID{Code: condition.SecretOnlyOnHost, Name: secret.Name}
+			h.explainedAlarms = append(h.explainedAlarms, alarm.KindSecret)
 		}
 	}
 }
@@ -66,6 +83,9 @@ func (c *checker) checkSecret(h *host, name string, states map[string]openbao.Se
 	code := condition.OfSecret(reported, !states[own].HasValue && !states[shared].HasValue)
 	if code != "" {
 		h.explainedAlarms = append(h.explainedAlarms, alarm.KindSecret)
+	}
+	if code == condition.SecretOnlyOnHost { // see checkOnlyCopies
+		return
 	}
 	var f *Finding
 	switch {

@@ -16,7 +16,11 @@ import (
 )
 
 // Gaps lists what a machine lacks before its site can be left alone.
-type Gaps struct{ Alert, Copy, Heartbeat, AutoUnseal bool }
+type Gaps struct {
+	Alert, Copy, Heartbeat, AutoUnseal bool
+	// Changes is set if the backup's token may not look for changes.
+	Changes bool
+}
 
 var (
 	setupComment = regexp.MustCompile(`(?m)^# omen-setup has `)
@@ -47,8 +51,9 @@ func FindGaps(ctx context.Context) (Gaps, error) {
 		return slices.ContainsFunc(states, func(s service.State) bool { return s.Name == unit && s.IsTurnedOn() })
 	}
 	gaps := Gaps{
-		Alert: nightly["OMEN_ALERT"] == "",
-		Copy:  nightly["OMEN_BACKUP_COPY"] == "" || !isOn(backupTimer),
+		Alert:   nightly["OMEN_ALERT"] == "",
+		Copy:    nightly["OMEN_BACKUP_COPY"] == "" || !isOn(backupTimer),
+		Changes: isOn(backupTimer) && machine.MayNotSeeChanges(),
 	}
 	runsOpenBao, err := machine.RunsOpenBao(ctx)
 	if runsOpenBao {

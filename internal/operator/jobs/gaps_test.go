@@ -36,7 +36,7 @@ func TestGapsOfMachine(t *testing.T) {
 		want    Gaps
 	}{
 		"nothing is missing":         {},
-		"the quick start":            {files{backup.StatusEnvironment: "", backup.BackupEnvironment: ""}, []string{autoUnsealUnit}, Gaps{true, true, true, true}},
+		"the quick start":            {files{backup.StatusEnvironment: "", backup.BackupEnvironment: ""}, []string{autoUnsealUnit}, Gaps{Alert: true, Copy: true, Heartbeat: true, AutoUnseal: true}},
 		"set up by hand":             {files{backup.ServerConfigFile: "ui = true", backup.StatusEnvironment: "", backup.BackupEnvironment: ""}, []string{autoUnsealUnit}, Gaps{}},
 		"a later line clears":        {files{backup.StatusEnvironment: "OMEN_ALERT=/alert\nOMEN_ALERT=''\n"}, nil, Gaps{Alert: true, Heartbeat: true}},
 		"no heartbeat on purpose":    {files{backup.StatusEnvironment: "OMEN_ALERT=/alert\nOMEN_HEARTBEAT=none"}, nil, Gaps{}},

@@ -9,7 +9,9 @@ package jobs
 import (
 	"context"
 	"os"
+	"strings"
 
+	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/shared/backupstate"
 	"funlab.casa/omen/internal/system/service"
 	"funlab.casa/omen/internal/util/safefs"
@@ -24,6 +26,7 @@ const BackupUnit = backupstate.Unit
 const (
 	statusTimer    = "omen-status.timer"
 	backupTimer    = backupstate.Timer
+	changesTimer   = "omen-backup-changes.timer"
 	autoUnsealUnit = "omen-auto-unseal.service"
 )
 
@@ -39,6 +42,7 @@ const (
 // jobs pairs each unit with the unit that is enabled or active if the job is turned on.
 var jobs = []struct{ unit, trigger string }{
 	{BackupUnit, backupTimer},
+	{"omen-backup-changes.service", changesTimer},
 	{autoUnsealUnit, autoUnsealUnit}, // OpenBao's unit wants it
 	{"omen-audit-log.service", "omen-audit-log.timer"},
 	{StatusUnit, statusTimer},
@@ -72,6 +76,18 @@ func hasFailed(unit service.State) bool {
 		return unit.Active == "failed"
 	}
 	return exists(alertMarker)
+}
+
+// IsBackupRunning reports whether a run of [BackupUnit] is under way.
+func IsBackupRunning(ctx context.Context) (bool, error) {
+	state, err := backup.RunProgram(ctx, "systemctl", "show", "--value", "--property=ActiveState", BackupUnit)
+	return strings.HasSuffix(state, "activating"), err
+}
+
+// RunBackup starts [BackupUnit], and waits for its end.
+func RunBackup(ctx context.Context) error {
+	_, err := backup.RunProgram(ctx, "systemctl", "start", BackupUnit)
+	return err
 }
 
 // RecordAlert records whether an alert was lost. It does nothing outside [StatusUnit], where another program

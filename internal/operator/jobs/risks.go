@@ -24,6 +24,7 @@ type Risks struct {
 	LowDisks        []Disk
 	IsBackupOverdue bool
 	IsHeartbeatLost bool
+	HasFailedTest   bool // see [backupstate.HasFailedTest]
 }
 
 // A Disk is a file system that OpenBao or the backup needs.
@@ -34,6 +35,7 @@ type Disk struct {
 
 // FindRisks leaves out what this user cannot read.
 func FindRisks(ctx context.Context) (risks Risks, err error) {
+	risks.HasFailedTest = backupstate.HasFailedTest("/")
 	job, err := backupstate.Inspect(ctx, "/", time.Now())
 	if ignorePermission(err) != nil {
 		return risks, err

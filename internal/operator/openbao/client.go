@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/openbao/openbao/api/v2"
 
@@ -38,7 +39,7 @@ type Client struct {
 
 	source AddressSource // origin of Address; the zero value means BAO_ADDR
 
-	// route, if set, adjusts the configuration for every address. See [ConnectOnLoopback].
+	// route, if set, adjusts the configuration for every address. See [ConnectToHost].
 	route func(*api.Config) error
 
 	api    *api.Client
@@ -47,6 +48,9 @@ type Client struct {
 
 	commandCtx context.Context // canceled when the program is interrupted
 	lease      *lease          // nil unless the client holds the fleet lock
+
+	// hasChanged is shared with the client's copies. See [Client.RequestBackup].
+	hasChanged *atomic.Bool
 }
 
 // Err returns the client's first error, or the cause of its context's cancellation. An interruption
@@ -168,6 +172,9 @@ func decodeWithSize[T any](c *Client, path string, fields any) (zero T, size int
 // important values.
 func (c *Client) Apply(change Change) map[string]any {
 	response := c.request(change.Verb, change.Path, func(l *api.Logical) (*api.Secret, error) {
+		if c.hasChanged != nil && c.isLastingChange(change.Path) { // a write without a response may have succeeded
+			c.hasChanged.Store(true)
+		}
 		switch change.Verb {
 		case VerbPatch:
 			return l.JSONMergePatch(c.ctx, change.Path, change.Data)

@@ -15,24 +15,22 @@ func ConnectOnSocket(ctx context.Context, path string) *Client {
 	return connectLocally(ctx, "unix://"+path, nil)
 }
 
-// ConnectOnLoopback returns a client without a token that verifies the name in address, but connects to
-// 127.0.0.1, wherever that name leads. So do its copies for other addresses. If caFile is empty, it trusts the
-// system's CAs.
-func ConnectOnLoopback(ctx context.Context, address, caFile string) *Client {
+// ConnectToHost returns a client without a token that verifies the name in address, but connects to host,
+// wherever that name leads. So do its copies for other addresses. If caFile is empty, it trusts the system's CAs.
+func ConnectToHost(ctx context.Context, host, address, caFile string) *Client {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		_, port, err := net.SplitHostPort(address)
+		if err != nil {
+			return nil, err
+		}
+		return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(host, port))
+	}
 	return connectLocally(ctx, address, func(config *api.Config) error {
 		transport := config.HttpClient.Transport.(*http.Transport)
 		transport.Proxy = nil
-		transport.DialContext = dialLoopback
+		transport.DialContext = dial
 		return config.ConfigureTLS(&api.TLSConfig{CACert: caFile})
 	})
-}
-
-func dialLoopback(ctx context.Context, network, address string) (net.Conn, error) {
-	_, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return nil, err
-	}
-	return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort("127.0.0.1", port))
 }
 
 func connectLocally(ctx context.Context, address string, route func(*api.Config) error) *Client {
@@ -52,9 +50,12 @@ func (c *Client) WithToken(token string) *Client {
 
 // LogInWithPassword returns a token for a user of the auth method userpass.
 func (c *Client) LogInWithPassword(user, password string) string {
-	path := "auth/userpass/login/" + user
+	return c.obtainToken("auth/userpass/login/"+user, Fields{"password": password})
+}
+
+func (c *Client) obtainToken(path string, fields Fields) string {
 	response := c.request(VerbWrite, path, func(l *api.Logical) (*api.Secret, error) {
-		return l.WriteWithContext(c.ctx, path, Fields{"password": password})
+		return l.WriteWithContext(c.ctx, path, fields)
 	})
 	if response.Auth == nil {
 		c.Failf("", "%s returned no token", path)

@@ -95,6 +95,11 @@ func (c *Client) LoadSnapshot(r io.Reader) {
 	c.stream("write", func(sys *api.Sys) error { return sys.RaftSnapshotRestoreWithContext(c.ctx, r, true) })
 }
 
+// LoadOwnSnapshot is like [Client.LoadSnapshot], but OpenBao first verifies that its own keys have sealed the snapshot.
+func (c *Client) LoadOwnSnapshot(r io.Reader) {
+	c.stream("write", func(sys *api.Sys) error { return sys.RaftSnapshotRestoreWithContext(c.ctx, r, false) })
+}
+
 // stream sends a request without the limit on a response's size, which a large fleet's snapshot exceeds.
 func (c *Client) stream(verb string, send func(*api.Sys) error) {
 	if c.Err() != nil {

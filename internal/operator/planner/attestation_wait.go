@@ -56,7 +56,7 @@ func awaitsRepair(stored keylimestate.Record) bool {
 // DiscardOldPoll removes what a poll cannot prove if it has started before a change: that one of changedHosts
 // is attested, and that a host still needs a repair. It returns the hosts that no longer count as attested.
 func (diff *Diff) DiscardOldPoll(changedHosts []string) (unconfirmed []string) {
-	diff.NeedCommand = lists.Subtract(diff.NeedCommand, diff.mayBeRepaired...)
+	diff.NeedCommand = lists.Subtract(diff.NeedCommand, lists.Subtract(diff.mayBeRepaired, diff.certainlyNeedCommand...)...)
 	for _, a := range diff.Attested {
 		if slices.Contains(changedHosts, a.Host) {
 			unconfirmed = append(unconfirmed, a.Host)

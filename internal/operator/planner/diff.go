@@ -32,7 +32,7 @@ type Diff struct {
 	// Blocked lists the hosts that are quarantined or disabled.
 	Blocked []string `json:"-"`
 
-	// NeedCommand lists the hosts that Keylime will not attest as intended until the operator has run a command.
+	// NeedCommand lists the hosts that will not match the file, or be attested as intended, until the operator has run a command.
 	NeedCommand []string `json:"-"`
 
 	// KeylimePoll is the poll from which the hosts' attestation states come. It may be nil.
@@ -52,8 +52,9 @@ type Diff struct {
 
 	Migrations []Migration `json:"-"` // sorted by host
 
-	unrecordedLoginKeys []*Drift // see [Diff.CheckLoginKeys]
-	mayBeRepaired       []string // hosts of NeedCommand whose cause can end without a change in OpenBao
+	unrecordedLoginKeys  []*Drift // see [Diff.CheckLoginKeys]
+	certainlyNeedCommand []string // hosts of NeedCommand with a cause that no poll of Keylime can change
+	mayBeRepaired        []string // hosts of NeedCommand whose cause can end without a change in OpenBao
 }
 
 // HostDiff is the plan for one host: its Steps, and the arguments of their actions. The fields with JSON

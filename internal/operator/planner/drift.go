@@ -113,6 +113,7 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 		if p.record.Report.Document != "" { // skip hosts whose agent.toml was written by hand
 			dc.compareRoots(&p.record.Report.Report)
 			if dc.needsTrustRoot {
+				dc.needCommand()
 				return dc // no other drift can be fixed until the root is trusted
 			}
 			dc.compareDocument(&p.record.Report.Report)
@@ -130,6 +131,12 @@ func (p *hostPlanner) collectDrift(roles *rolePlan, grants grantPlan) *driftColl
 		dc.compareSecrets(p.record.LastReport())
 	}
 	return dc
+}
+
+// needCommand records that no wait can end one of the host's drifts.
+func (dc *driftCollector) needCommand() {
+	dc.diff.NeedCommand = lists.Union(dc.diff.NeedCommand, dc.host.Name)
+	dc.diff.certainlyNeedCommand = append(dc.diff.certainlyNeedCommand, dc.host.Name)
 }
 
 // addProblem records a drift of a host that matches the file, such as an expired certificate.

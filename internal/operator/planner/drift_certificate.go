@@ -145,7 +145,8 @@ func (dc *driftCollector) addRenewableDrift(name string, code condition.Code) *D
 	case condition.Revoked:
 		return dc.addRenewalDrift(name, "the host replaces it at its next check-in. "+renewNowHint, "the certificate for %s is revoked", name)
 	case condition.Unrecorded:
-		drift := dc.addRenewalDrift(name, `OpenBao cannot revoke it. To replace it, run "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", name)
+		drift := dc.addRenewalDrift(name, `OpenBao cannot revoke it. To replace it, run "omen apply" again, or "omen-agent renew" on the host`, "OpenBao has no record of the certificate for %s", name)
+		dc.needCommand()
 		drift.unrecorded = true
 		return drift
 	default:

@@ -76,6 +76,7 @@ func (c *comparison) argsToNegate(h *fleet.Host, r *report.Report, grants grantP
 			if e.Kind == program.KeylimeSettingPrefix && mayNeedSetting(h, e.Name) {
 				c.diff.Warnings = lists.Union(c.diff.Warnings, h.Name+": "+settingsRemovedNote)
 			}
+		case e.Kind == program.SecretPrefix && ReportedSecret(r, e.Name).OnlyCopyOf != "": // its drift says what to do instead of pruning
 		case !slices.Contains(grants.after, e):
 			c.warnf(`%s still has the setting %s, which is not in the fleet file. To remove it, run "omen apply --prune"`, h.Name, e)
 		}

@@ -10,6 +10,7 @@ import (
 	"funlab.casa/omen/internal/operator/fleet"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/observed"
+	"funlab.casa/omen/internal/shared/program"
 	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
@@ -52,6 +53,16 @@ func DeletedSecret(states map[string]openbao.SecretState, host, name string) (pa
 		}
 	}
 	return "", ""
+}
+
+// OnlyCopyHint says how to store a secret again that a restore has lost.
+func OnlyCopyHint(host string, secret report.Secret) string {
+	path := fleet.HostSecretPath(host, secret.Name)
+	if secret.OnlyCopyOf == report.SharedSecret {
+		path = fleet.SharedSecretPath(secret.Name)
+	}
+	return fmt.Sprintf(`write the files of the host's /run/omen-agent/secrets/%s to kv/%s, and apply a fleet file that lists the secret. `+
+		`See "Store a host's only copy again" in /usr/share/doc/omen/docs/secrets.md`, secret.Name, path)
 }
 
 // KVUpgradeHint states only the consequences, because other programs may depend on a kv/ of version 1.
@@ -103,13 +114,35 @@ func (o *Observed) mayLoseSecret(h *fleet.Host, secret string) bool {
 // compareSecrets records a drift for each secret that has no value, or that the host has not
 // fetched or cannot use. r may be nil.
 func (dc *driftCollector) compareSecrets(r *report.Report) {
+	dc.addOnlyCopies(r)
 	for _, name := range dc.host.Secrets {
 		hostPath := fleet.HostSecretPath(dc.host.Name, name)
 		lacksValue := dc.observed.isKnownMissing(hostPath) && dc.observed.isKnownMissing(fleet.SharedSecretPath(name))
 		reported := ReportedSecret(r, name)
-		if code := condition.OfSecret(reported, lacksValue); code != "" {
+		if code := condition.OfSecret(reported, lacksValue); code != "" && code != condition.SecretOnlyOnHost {
 			dc.addSecretDrift(name, code, observed.State(reported.Observed)).Condition = condition.ID{Code: code, Name: name}
 		}
+	}
+}
+
+// addOnlyCopies records a drift for each secret that a restore has lost, whether or not the file lists it. If the
+// plan removes that secret, it warns instead.
+func (dc *driftCollector) addOnlyCopies(r *report.Report) {
+	if r == nil {
+		return
+	}
+	for _, secret := range r.Secrets {
+		if secret.OnlyCopyOf == "" {
+			continue
+		}
+		removal := program.Extra{Kind: program.SecretPrefix, Name: secret.Name, Negated: true}
+		if slices.Contains(dc.negatedArgs, removal.String()) {
+			dc.warnf("%s has the only copy of the secret %s, which this plan deletes. To keep it, %s", dc.host.Name, secret.Name, OnlyCopyHint(dc.host.Name, secret))
+			continue
+		}
+		drift := dc.addProblem(OnlyCopyHint(dc.host.Name, secret), "the host has the only copy of the secret %s, which a restore has lost", secret.Name)
+		drift.Condition = condition.ID{Code: condition.SecretOnlyOnHost, Name: secret.Name}
+		dc.needCommand()
 	}
 }
 

@@ -230,24 +230,29 @@ func TestJobWorksWithRootToken(t *testing.T) {
 	}
 }
 
-func TestJobWorksOnStandbyThatServesNoReads(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	standby := newMachine(t, "bao2")
+// addStandby joins a node that serves no reads.
+func (s *site) addStandby() (standby *machine, joiner *openbao.Client) {
+	standby = newMachine(s.t, "bao2")
 	standby.ca = s.ca
 	standby.installServer("disable_standby_reads = true\n" + serverConfig)
-	joiner := standby.connect("")
+	joiner = standby.connect("")
 	joiner.Apply(openbao.Write("sys/storage/raft/join", openbao.Fields{
 		"leader_api_addr": strings.Replace(s.bao.Address, serverName, "127.0.0.1", 1), "leader_tls_servername": serverName, "leader_ca_cert": s.read(caFile),
 	}))
 	joiner.Unseal(s.unsealKeys...)
-	must.OK(t, joiner.Err())
-	must.OK(t, await(standby.connect(s.rootToken), "join", func(bao *openbao.Client) bool { return bao.Read("kv/app") != nil }))
+	must.OK(s.t, joiner.Err())
+	must.OK(s.t, await(standby.connect(s.rootToken), "join", func(bao *openbao.Client) bool { return bao.Read("kv/app") != nil }))
+	return standby, joiner
+}
 
+func TestJobWorksOnStandbyThatServesNoReads(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	standby, joiner := s.addStandby()
 	token := must.Get(s.jobToken())(t)
 	job := s.job(standby, t.TempDir())
 	job.Connect = func() *openbao.Client {
-		return openbao.ConnectOnLoopback(t.Context(), joiner.Address, s.Path(caFile)).WithToken(token)
+		return openbao.ConnectToHost(t.Context(), loopback, joiner.Address, s.Path(caFile)).WithToken(token)
 	}
 	must.Get(backup.Open(must.Get(job.Run(t.Context()))(t).Files[0]))(t)
 }

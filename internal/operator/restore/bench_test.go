@@ -129,7 +129,7 @@ func (s *site) timeRestore(t testing.TB, archive string) (total time.Duration) {
 		must.OK(t, r.decrypt(s.bao))
 		r.progress = &progress{Version: progressVersion, Manifest: r.Backup.Manifest}
 		must.OK(t, r.progress.save(r.Machine))
-		must.OK(t, r.placeMachineFiles(t.Context()))
+		must.OK(t, r.placeOnce(t.Context()))
 		must.OK(t, PlaceKeylime(t.Context(), r.Machine))
 	})
 	must.OK(t, os.RemoveAll(m.Root))

@@ -3,6 +3,7 @@
 package restore
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -16,7 +17,7 @@ import (
 
 const (
 	packagedDataDir = "/opt/openbao/data"
-	byHandHint      = `see "Restore by hand" in /usr/share/doc/omen/docs/outages.md`
+	byHandHint      = `see "Restore by hand" in /usr/share/doc/omen/docs/reference/restore.md`
 )
 
 // Facts tell omen-setup which steps a restore has. Before [Restore.Begin] has succeeded, they are only what the
@@ -29,10 +30,15 @@ type Facts struct {
 	HasBegun        bool
 }
 
-// Check refuses a restore that cannot work on this machine. It changes nothing.
-func (r *Restore) Check() (Facts, error) {
+// Facts returns what the backup has.
+func (r *Restore) Facts() Facts {
 	manifest := r.Backup.Manifest
-	facts := Facts{IsPlainSnapshot: r.Backup.ArchivePath == "", HasOpenBao: r.Backup.SnapshotPath != "", HasKeylime: manifest.Keylime != nil, KeylimeTag: manifest.KeylimeTag()}
+	return Facts{IsPlainSnapshot: r.Backup.ArchivePath == "", HasOpenBao: r.Backup.SnapshotPath != "", HasKeylime: manifest.Keylime != nil, KeylimeTag: manifest.KeylimeTag()}
+}
+
+// Check refuses a restore that cannot work on this machine. It changes nothing.
+func (r *Restore) Check(ctx context.Context) (Facts, error) {
+	facts := r.Facts()
 	unfinished, err := readProgress(r.Machine)
 	if err != nil {
 		return facts, err
@@ -41,14 +47,20 @@ func (r *Restore) Check() (Facts, error) {
 		facts.HasBegun = true
 		return facts, r.checkContinuation(unfinished)
 	}
-	if err := r.checkNoData(); err != nil {
+	if err := r.checkBackupFits(facts); err != nil {
 		return facts, err
 	}
-	return facts, r.checkBackupFits(facts)
+	switch {
+	case r.IsRehearsal:
+		return facts, r.checkRoomForStaging()
+	case r.IsInPlace:
+		return facts, r.checkInPlace(ctx)
+	}
+	return facts, r.checkNewMachine()
 }
 
 func (r *Restore) checkContinuation(unfinished *progress) error {
-	if r.IsRehearsal || unfinished.BackupID != r.Backup.ID() {
+	if r.IsRehearsal || r.IsInPlace != unfinished.IsInPlace || unfinished.BackupID != r.Backup.ID() {
 		return errhint.Errorf("finish that restore with its own command, or start again on a new machine",
 			"this machine has the data of an unfinished restore, from the backup of %s", termsafe.Time(unfinished.Manifest.Time))
 	}
@@ -64,9 +76,14 @@ func (r *Restore) checkBackupFits(facts Facts) error {
 		return errhint.Errorf("put this file next to a backup of OpenBao's machine, and rehearse that backup",
 			"only OpenBao can decrypt the backup of %s", manifest.Machine)
 	}
-	if r.IsRehearsal || facts.IsPlainSnapshot {
-		return nil
+	return nil
+}
+
+func (r *Restore) checkNewMachine() error {
+	if err := r.checkNoData(); err != nil || r.Backup.ArchivePath == "" {
+		return err
 	}
+	manifest := r.Backup.Manifest
 	if !isSameName(manifest.Machine, r.Name) {
 		return errhint.Errorf("give the new machine the lost machine's host name, which hostnamectl sets",
 			"this is the backup of the machine %q, but this machine is called %q", manifest.Machine, r.Name)
@@ -118,6 +135,7 @@ func (r *Restore) checkEmpty(dataDir string) error {
 }
 
 func hasDataError(path string) error {
-	return errhint.Errorf(`restore on a new machine. For an OpenBao that still runs, see "Go back to a snapshot" in /usr/share/doc/omen/docs/outages.md`,
+	return errhint.Errorf("if this machine has made the backup, --in-place replaces only OpenBao's storage. Otherwise restore on a new machine. "+
+		`If you have set this one up by mistake, see "Undo the setup" in /usr/share/doc/omen/docs/reference/omen-setup.md`,
 		"this machine already has data: %s", path)
 }

@@ -3,13 +3,17 @@
 package restore
 
 import (
+	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
@@ -17,14 +21,19 @@ import (
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// An Endpoint tells how to reach the restored OpenBao on 127.0.0.1. The site's name for it may still lead to
+// An Endpoint tells how to reach the restored OpenBao on this machine. The site's name for it may still lead to
 // the old server.
 type Endpoint struct {
-	ServerName, Port string
-	CAFile           string // the listener's own certificate
+	Host, Port string // to connect to
+	ServerName string
+	CAFile     string // the listener's own certificate
 }
 
-func (e Endpoint) address() string { return "https://" + e.ServerName + ":" + e.Port }
+const loopback = "127.0.0.1"
+
+func (e Endpoint) connect(ctx context.Context) *openbao.Client {
+	return openbao.ConnectToHost(ctx, e.Host, "https://"+e.ServerName+":"+e.Port, e.CAFile)
+}
 
 const listenerHint = "the first listener in " + backup.ServerConfigFile + " must accept connections to 127.0.0.1, with a certificate that is still valid. " +
 	"After you have corrected it and restarted openbao.service, run the same command again"
@@ -34,13 +43,18 @@ func (r *Restore) findEndpoint() (Endpoint, error) {
 	if err != nil {
 		return Endpoint{}, err
 	}
-	endpoint := Endpoint{Port: "8200", CAFile: r.Path(config.Listener.CertificateFile)}
-	if _, port, found := strings.CutLast(config.Listener.Address, ":"); found {
-		endpoint.Port = port
+	listener := url.URL{Host: config.Listener.Address}
+	endpoint := Endpoint{Host: loopback, Port: cmp.Or(listener.Port(), "8200"), CAFile: r.Path(config.Listener.CertificateFile)}
+	// On a new machine, the listener's address may still be that of the lost one.
+	if r.IsInPlace && !slices.Contains([]string{"", "0.0.0.0", "::"}, listener.Hostname()) {
+		endpoint.Host = listener.Hostname()
 	}
 	leaf, err := readLeaf(endpoint.CAFile)
 	if err != nil {
 		return endpoint, errhint.Errorf(listenerHint, "read the listener's certificate: %w", err)
+	}
+	if time.Now().After(leaf.NotAfter) {
+		return endpoint, errhint.Errorf(listenerHint, "%s has expired", endpoint.CAFile)
 	}
 	api, err := url.Parse(config.APIAddress)
 	switch {

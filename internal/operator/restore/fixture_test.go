@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -19,6 +20,7 @@ import (
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/listenerca"
 	"funlab.casa/omen/internal/testutil/must"
@@ -57,6 +59,10 @@ type machine struct {
 	t      testing.TB
 	ca     *listenerca.Authority // of its listener
 	server *exec.Cmd             // nil unless OpenBao runs
+
+	startErr    error
+	ignoresStop bool     // as if systemd had not started OpenBao
+	keyShares   []string // of auto-unseal
 }
 
 func newMachine(t testing.TB, name string) *machine {
@@ -106,6 +112,32 @@ func (m *machine) startServer(context.Context) error {
 	return m.server.Start()
 }
 
+func (m *machine) Start(ctx context.Context) error {
+	if m.startErr != nil {
+		return m.startErr
+	}
+	return m.startServer(ctx)
+}
+
+func (m *machine) Stop(context.Context) error {
+	if !m.ignoresStop {
+		m.stopServer()
+	}
+	return nil
+}
+
+func (m *machine) AutoUnseal(context.Context) bool {
+	if m.keyShares != nil {
+		m.connect("").Unseal(m.keyShares...)
+	}
+	return m.keyShares != nil
+}
+
+func (m *machine) finish(bao *openbao.Client, o *operator) {
+	m.t.Helper()
+	must.OK(m.t, Finish(m.Machine, func() *openbao.Client { return bao }, o))
+}
+
 func (m *machine) stopServer() {
 	if m.server != nil {
 		syscall.Kill(-m.server.Process.Pid, syscall.SIGKILL)
@@ -117,7 +149,7 @@ func (m *machine) stopServer() {
 func (m *machine) connect(token string) *openbao.Client {
 	m.t.Helper()
 	endpoint := must.Get((&Restore{Machine: m.Machine}).findEndpoint())(m.t)
-	return openbao.ConnectOnLoopback(m.t.Context(), endpoint.address(), endpoint.CAFile).WithToken(token)
+	return endpoint.connect(m.t.Context()).WithToken(token)
 }
 
 // A site is the machine "bao" before its loss, with two of three unseal keys needed.
@@ -156,9 +188,12 @@ func (m *machine) installServer(config string) (port string) {
 	return port
 }
 
-func newSite(t testing.TB) *site {
-	s := &site{machine: newMachine(t, "bao"), now: time.Now().Add(-72 * time.Hour)}
-	port := s.installServer(serverConfig)
+func newSite(t testing.TB) *site { return newMachine(t, "bao").becomeSite(serverConfig) }
+
+func (m *machine) becomeSite(text string) *site {
+	t := m.t
+	s := &site{machine: m, now: time.Now().Add(-72 * time.Hour)}
+	port := s.installServer(text)
 	config := &api.Config{Address: "https://127.0.0.1:" + port, HttpClient: api.DefaultConfig().HttpClient}
 	must.OK(t, config.ConfigureTLS(&api.TLSConfig{CACert: s.Path(certFile), TLSServerName: serverName}))
 	secrets := must.Get(must.Get(api.NewClient(config))(t).Sys().Init(&api.InitRequest{SecretShares: 3, SecretThreshold: 2}))(t)
@@ -175,6 +210,47 @@ func newSite(t testing.TB) *site {
 	s.bao.Apply(openbao.Write("auth/userpass/users/guest", openbao.Fields{"password": password}))
 	must.OK(t, s.bao.Err())
 	return s
+}
+
+// addFleet restarts OpenBao with the plugins in dir, and runs "omen init" in each namespace.
+func (s *site) addFleet(dir string, namespaces ...string) {
+	t := s.t
+	s.stopServer()
+	s.write(backup.ServerConfigFile, s.read(backup.ServerConfigFile)+fmt.Sprintf("plugin_directory = %q\n", dir), 0o644)
+	must.OK(t, s.startServer(t.Context()))
+	must.OK(t, awaitListener(s.bao))
+	s.bao.Unseal(s.unsealKeys...)
+	must.OK(t, await(s.bao, "become active", (*openbao.Client).IsActive))
+	for _, namespace := range namespaces {
+		if parent, name := path.Split(namespace); name != "" {
+			s.bao.WithNamespace(parent).Apply(openbao.Write("sys/namespaces/"+name, nil))
+		}
+		bao := openbao.ConnectToHost(t.Context(), loopback, s.bao.Address, s.Path(caFile)).WithToken(s.rootToken)
+		plan, _ := setup.Init(bao.WithNamespace(namespace), setup.InitOptions{})
+		must.OK(t, plan.Execute())
+	}
+	must.OK(t, s.bao.Err())
+}
+
+func buildPlugin(t testing.TB) (dir string) {
+	dir = t.TempDir()
+	must.Get(baotest.BuildPlugin(t.Context(), dir, "v0.3.1"))(t)
+	return dir
+}
+
+func (s *site) fleet(namespace string) *openbao.Client {
+	return s.bao.WithNamespace(namespace).FindMounts()
+}
+
+// addJobTokens gives the machine the tokens that omen-setup creates, and returns them.
+func (s *site) addJobTokens() (tokens []string) {
+	s.bao.Apply(openbao.Write("sys/policies/acl/omen-status", openbao.Fields{"policy": `path "sys/storage/raft/configuration" { capabilities = ["read", "sudo"] }`}))
+	for _, job := range jobTokens {
+		tokens = append(tokens, s.bao.CreateJobToken(job.policy, job.hasDefaultPolicy))
+		s.write(job.file, tokens[len(tokens)-1]+"\n", 0o600)
+	}
+	must.OK(s.t, s.bao.Err())
+	return tokens
 }
 
 // addKeylime gives a machine the enabled units and the files of Keylime's servers.
@@ -247,7 +323,7 @@ func (m *machine) newRestore(path string, o *operator) *Restore {
 	m.t.Helper()
 	return &Restore{
 		Machine: m.Machine, Backup: must.Get(backup.Open(path))(m.t), Operator: o, TokenFile: m.Path("/token"),
-		ServerProgram: must.Get(baotest.FindBao())(m.t), ServerUser: "nobody", StartServer: m.startServer,
+		ServerProgram: must.Get(baotest.FindBao())(m.t), ServerUser: "nobody", Server: m,
 	}
 }
 

@@ -7,69 +7,95 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
+	"strings"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/operator/admin"
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
+	"funlab.casa/omen/internal/shared/restoregap"
 	"funlab.casa/omen/internal/util/lists"
+	"funlab.casa/omen/internal/util/safefs"
 )
 
-// updateFleets brings each fleet in line with the new machine. It finds the fleets in the operator's namespace,
-// and in those of the fleet files.
-func (r *Restore) updateFleets(ctx context.Context, bao *openbao.Client) error {
-	files, err := r.FleetFiles()
-	if err != nil {
+// updateOpenBao does all that needs the operator's login, unless an earlier run has.
+func (r *Restore) updateOpenBao(ctx context.Context, bao *openbao.Client) error {
+	if r.progress.HasFleets {
+		return nil
+	}
+	fleets := bao.Fleets()
+	if err := bao.Err(); err != nil {
 		return err
 	}
-	namespaces := []string{bao.Namespace}
-	for _, file := range files {
-		namespaces = lists.Union(namespaces, file.Namespace)
-	}
-	hasOwnHost := false
-	for _, namespace := range namespaces {
-		fleet := bao.Child().WithNamespace(namespace).FindMounts()
-		if errors.Is(fleet.Err(), openbao.ErrNoAuthMethod) {
-			continue
-		}
-		r.progress.Namespaces = lists.Union(r.progress.Namespaces, namespace)
-		if err := r.adaptRestoredFleet(fleet); err != nil {
+	if r.progress.Manifest.OpenBao != nil {
+		if err := r.adaptRestoredFleets(fleets); err != nil {
 			return err
 		}
-		name := r.findOwnHost(fleet)
-		if err := fleet.Err(); err != nil {
+	}
+	if err := r.replaceTokens(bao.WithNamespace("")); err != nil {
+		return err
+	}
+	if !r.IsInPlace {
+		if err := r.moveOwnHost(ctx, fleets, bao.Namespace); err != nil {
 			return err
 		}
-		if name != "" && !hasOwnHost {
-			hasOwnHost = true
-			if err := r.replaceTPM(ctx, fleet, name); err != nil {
-				return err
-			}
-		}
 	}
-	if host := r.progress.Manifest.Host; host != "" && !hasOwnHost {
-		r.note(`The machine was the host %s, which OpenBao does not list. If its fleet is in a namespace, give it the new TPM with "omen replace-tpm".`, host)
-	}
+	r.progress.HasFleets = true
 	return r.progress.save(r.Machine)
 }
 
-// adaptRestoredFleet makes a fleet from the snapshot use the installed plugin, and forget its last poll.
-func (r *Restore) adaptRestoredFleet(fleet *openbao.Client) error {
-	if r.progress.Manifest.OpenBao == nil {
-		return nil
+func (r *Restore) adaptRestoredFleets(fleets []*openbao.Client) error {
+	pending, err := os.ReadFile(r.Path(restoregap.PendingFile))
+	if safefs.IgnoreNotExist(err) != nil {
+		return err
 	}
-	plan := setup.UsePlugin(fleet)
-	if len(plan.Steps) > 0 {
-		r.Operator.Say("The snapshot has another plugin version. Switching to the installed plugin.")
+	for _, fleet := range fleets {
+		r.progress.Namespaces = lists.Union(r.progress.Namespaces, fleet.Namespace)
+		plan := setup.UsePlugin(fleet)
+		if len(plan.Steps) > 0 {
+			r.Operator.Say("The snapshot has another plugin version. Switching to the installed plugin.")
+		}
+		if err := plan.Execute(); err != nil {
+			return fmt.Errorf("load the plugin: %w", err)
+		}
+		// The snapshot's last poll would count as current for some minutes.
+		fleet.Apply(openbao.Delete(fleet.AuthPath + "/keylime"))
+		for _, gap := range restoregap.Parse(string(pending)) {
+			if !fleet.RecordRestore(gap) {
+				r.note("WARNING: the plugin is older than omen, so hosts delete each secret that was created after the backup.")
+			}
+		}
+		if err := fleet.Err(); err != nil {
+			return err
+		}
 	}
-	if err := plan.Execute(); err != nil {
-		return fmt.Errorf("load the plugin: %w", err)
+	return r.placeStoredFleetFiles(fleets)
+}
+
+// moveOwnHost gives the host that the lost machine was this machine's TPM. If several fleets have a host of that
+// name, only the one in the operator's namespace counts.
+func (r *Restore) moveOwnHost(ctx context.Context, fleets []*openbao.Client, namespace string) error {
+	names := map[*openbao.Client]string{}
+	for _, fleet := range fleets {
+		if name := r.findOwnHost(fleet); name != "" {
+			names[fleet] = name
+		}
+		if err := fleet.Err(); err != nil {
+			return err
+		}
 	}
-	// The snapshot's last poll would count as current for some minutes.
-	fleet.Apply(openbao.Delete(fleet.AuthPath + "/keylime"))
+	for fleet, name := range names {
+		if len(names) == 1 || fleet.Namespace == strings.Trim(namespace, "/") {
+			return r.replaceTPM(ctx, fleet, name)
+		}
+	}
+	if host := r.progress.Manifest.Host; host != "" {
+		r.note(`The machine was the host %s, which no fleet or more than one fleet lists. Give it the new TPM with "omen replace-tpm".`, host)
+	}
 	return nil
 }
 
@@ -109,7 +135,9 @@ func (r *Restore) replaceTPM(ctx context.Context, fleet *openbao.Client, name st
 	}
 	r.note("The host %s has this machine's TPM, %s. If the fleet file lists its tpm, correct that line.", name, identity.TPM)
 	for _, note := range plan.Notes {
-		r.note("For %s, %s", name, note)
+		if !strings.Contains(note, "omen unban") { // nobody needs the lost machine's TPM again
+			r.note("For %s, %s", name, note)
+		}
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func PlaceKeylime(ctx context.Context, m backup.Machine) error {
 	if err != nil {
 		return err
 	}
-	if p.HasKeylime || p.Manifest.Keylime == nil {
+	if p.HasKeylime || p.IsInPlace || p.Manifest.Keylime == nil {
 		return nil
 	}
 	if err := placeGroup(m, backup.KeylimeSettings, m.Path("/")); err != nil {

@@ -3,9 +3,11 @@
 package restore
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/errhint"
@@ -48,10 +50,30 @@ func (r *Restore) submitKeys(bao *openbao.Client, threshold int) error {
 	return bao.Err()
 }
 
-// LogIn asks for an administrator's login, and returns a copy of the client with its token.
-func LogIn(bao *openbao.Client, operator Operator) (*openbao.Client, error) {
-	admin, _, err := (&Restore{Operator: operator}).logIn(bao)
-	return admin, err
+// WithLogin asks for an administrator's login, and calls use with a copy of the client that has its token.
+func WithLogin(bao *openbao.Client, operator Operator, use func(*openbao.Client) error) error {
+	return (&Restore{Operator: operator}).withLogin(bao, use)
+}
+
+// withLogin ends the login afterwards, also after an error or an interruption. A token that was typed stays valid.
+func (r *Restore) withLogin(bao *openbao.Client, use func(*openbao.Client) error) error {
+	admin, _, err := r.logIn(bao)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(bao.Context()))
+	defer cancel()
+	ending := admin.WithNamespace("").WithContext(ctx)
+	err = use(admin)
+	if r.secrets.user == "" {
+		return err
+	}
+	defer time.AfterFunc(30*time.Second, cancel).Stop()
+	ending.Apply(openbao.Write("auth/token/revoke-self", nil))
+	if endErr := ending.Err(); endErr != nil {
+		r.Operator.Say("WARNING: the token of your login stays valid until it expires, although this machine has not kept it: %s", endErr)
+	}
+	return err
 }
 
 // logIn returns a client with an administrator's token, and that token.

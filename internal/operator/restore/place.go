@@ -14,10 +14,12 @@ import (
 	"io/fs"
 	"net/url"
 	"os"
+	"os/user"
 	"path/filepath"
-	"slices"
+	"time"
 
 	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/shared/restoregap"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -25,16 +27,10 @@ import (
 // checkDataDir checks the storage that OpenBao will have: that of the archive's configuration, or else that of
 // the machine's.
 func (r *Restore) checkDataDir() error {
-	if r.Backup.SnapshotPath == "" {
+	if r.Backup.SnapshotPath == "" || r.IsInPlace {
 		return nil
 	}
-	var text []byte
-	err := eachEntry(r.Machine, backup.MachineFiles, func(name string, _ *tar.Header, content io.Reader) (err error) {
-		if name == backup.ServerConfigFile {
-			text, err = io.ReadAll(content)
-		}
-		return err
-	})
+	text, err := readArchived(r.Machine, backup.ServerConfigFile)
 	if err != nil {
 		return err
 	}
@@ -45,14 +41,38 @@ func (r *Restore) checkDataDir() error {
 	if err != nil {
 		return err
 	}
-	if config.DataDir == "" || config.ClusterAddress == "" {
-		return errhint.Errorf(byHandHint, "%s has no Raft storage, or no cluster_addr", backup.ServerConfigFile)
+	if err := checkHasRaft(config); err != nil {
+		return err
 	}
 	return r.checkEmpty(config.DataDir)
 }
 
-func (r *Restore) placeMachineFiles(ctx context.Context) error {
-	if err := placeGroup(r.Machine, backup.MachineFiles, r.Path("/")); err != nil {
+func checkHasRaft(config backup.ServerConfig) error {
+	if config.DataDir == "" || config.ClusterAddress == "" {
+		return errhint.Errorf(byHandHint, "%s has no Raft storage, or no cluster_addr", backup.ServerConfigFile)
+	}
+	return nil
+}
+
+// placeOnce puts back the machine's files and OpenBao's storage, unless an earlier run has.
+func (r *Restore) placeOnce(ctx context.Context) (err error) {
+	switch {
+	case r.progress.HasFiles:
+		return nil
+	case r.IsInPlace:
+		err = r.replaceStorage(ctx)
+	default:
+		err = r.placeMachine(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	r.progress.HasFiles = true
+	return r.progress.save(r.Machine)
+}
+
+func (r *Restore) placeMachine(ctx context.Context) error {
+	if err := eachEntry(r.Machine, backup.MachineFiles, r.placeMachineFile); err != nil {
 		return err
 	}
 	err := eachEntry(r.Machine, backup.SitePrograms, func(name string, header *tar.Header, content io.Reader) error {
@@ -67,57 +87,74 @@ func (r *Restore) placeMachineFiles(ctx context.Context) error {
 	if err := r.placeAptSources(); err != nil {
 		return err
 	}
-	if err := r.placeFleetFiles(); err != nil {
-		return err
+	if r.progress.Manifest.OpenBao == nil {
+		return r.placeAppliedFleets(nil, true)
 	}
-	if r.progress.Manifest.OpenBao != nil {
-		if err := r.placeStorage(ctx); err != nil {
-			return err
-		}
-	}
-	r.progress.HasFiles = true
-	return r.progress.save(r.Machine)
-}
-
-// placeFleetFiles keeps a file that the operator has already put there, which may be newer.
-func (r *Restore) placeFleetFiles() error {
-	files, err := r.FleetFiles()
-	if err != nil {
-		return err
-	}
-	for _, file := range slices.Backward(files) {
-		path := r.Path(file.Path)
-		existing, err := os.ReadFile(path)
-		if err == nil && !bytes.Equal(existing, file.Content) {
-			path += ".from-backup"
-		}
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return err
-		}
-		if err := safefs.WriteFile(path, file.Content, 0o600); err != nil {
-			return err
-		}
-		r.note("The fleet file of the last apply is %s.", path)
-	}
-	return nil
-}
-
-// placeStorage gives OpenBao the loaded snapshot, and the directories of its audit logs.
-func (r *Restore) placeStorage(ctx context.Context) error {
 	config, err := r.ReadServerConfig()
 	if err != nil {
 		return err
 	}
+	if err := r.createServerDirs(config); err != nil {
+		return err
+	}
+	if err := r.announceGap(); err != nil {
+		return err
+	}
+	return r.copyStorage(ctx, r.Path(config.DataDir), config)
+}
+
+// placeMachineFile leaves a private key to its owner and to OpenBao, if its mode lets everybody read it. On the lost
+// machine, a directory that the archive lacks may have protected it.
+func (r *Restore) placeMachineFile(name string, header *tar.Header, content io.Reader) error {
+	if isCredential(name) {
+		return nil
+	}
+	text, err := io.ReadAll(content)
+	if err != nil {
+		return err
+	}
+	if header.Mode&0o004 != 0 && bytes.Contains(text, []byte("PRIVATE KEY-----")) {
+		header.Mode = header.Mode&0o700 | 0o040
+		header.Gname = primaryGroup(r.ServerUser)
+	}
+	return place(r.Path(name), header, bytes.NewReader(text))
+}
+
+// primaryGroup returns "" for a user that the machine lacks.
+func primaryGroup(userName string) string {
+	account, err := user.Lookup(userName)
+	if err != nil {
+		return ""
+	}
+	group, err := user.LookupGroupId(account.Gid)
+	if err != nil {
+		return ""
+	}
+	return group.Name
+}
+
+// announceGap tells the plugin which time the restore undoes. OpenBao must be stopped.
+func (r *Restore) announceGap() error {
+	saved := r.progress.Manifest.Time.Unix()
+	gap := restoregap.Gap{From: saved, To: max(saved, time.Now().Unix())}
+	return safefs.WriteFile(r.Path(restoregap.PendingFile), []byte(restoregap.Format(gap)), 0o644)
+}
+
+// copyStorage fills a directory with the loaded snapshot.
+func (r *Restore) copyStorage(ctx context.Context, dir string, config backup.ServerConfig) error {
+	if _, err := backup.RunProgram(ctx, "cp", "--archive", "--reflink=auto", r.Path(loadedData)+"/.", dir); err != nil {
+		return err
+	}
+	return r.writePeers(dir, config)
+}
+
+func (r *Restore) createServerDirs(config backup.ServerConfig) error {
 	for _, dir := range append(config.AuditDirs(), defaultAuditDir, config.DataDir) {
 		if err := r.createServerDir(r.Path(dir)); err != nil {
 			return err
 		}
 	}
-	dataDir := r.Path(config.DataDir)
-	if _, err := backup.RunProgram(ctx, "cp", "--archive", "--reflink=auto", r.Path(loadedData)+"/.", dataDir); err != nil {
-		return err
-	}
-	return r.writePeers(dataDir, config)
+	return nil
 }
 
 func (r *Restore) createServerDir(path string) error {

@@ -5,14 +5,12 @@
 package restore
 
 import (
-	"fmt"
 	"os"
 	"strings"
 	"testing"
 
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
-	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -23,14 +21,7 @@ func TestRestoreSwitchesToInstalledPlugin(t *testing.T) {
 	install := func(version string) string { return must.Get(baotest.BuildPlugin(t.Context(), dir, version))(t).Binary }
 	old := install("v0.3.1")
 	s := newSite(t)
-	s.stopServer()
-	s.write(backup.ServerConfigFile, s.read(backup.ServerConfigFile)+fmt.Sprintf("plugin_directory = %q\n", dir), 0o644)
-	must.OK(t, s.startServer(t.Context()))
-	must.OK(t, awaitListener(s.bao))
-	s.bao.Unseal(s.unsealKeys...)
-	must.OK(t, await(s.bao, "become active", (*openbao.Client).IsActive))
-	plan, _ := setup.Init(openbao.ConnectOnLoopback(t.Context(), s.bao.Address, s.Path(caFile)).WithToken(s.rootToken), setup.InitOptions{})
-	must.OK(t, plan.Execute())
+	s.addFleet(dir, "")
 	s.bao.Apply(openbao.Write("auth/tpm/host/web3", openbao.Fields{"tpm_ids": "sha256-" + strings.Repeat("a", 64), "roles": "omen"}))
 	snapshot := s.save(t, s.machine)[0]
 	s.stopServer()
@@ -44,7 +35,7 @@ func TestRestoreSwitchesToInstalledPlugin(t *testing.T) {
 	o := s.asRoot()
 	must.OK(t, m.newRestore(snapshot, o).begin(t))
 	bao := m.connect(s.rootToken)
-	must.OK(t, Finish(m.Machine, bao, o))
+	m.finish(bao, o)
 	wantText(t, o.transcript.String(), "another plugin version", "their health is unknown: web3")
 	if version := bao.FindMounts().PluginVersion; version != "v0.3.2" {
 		t.Errorf("the plugin has the version %q", version)

@@ -32,12 +32,19 @@ type progress struct {
 	Manifest backup.Manifest `json:"manifest"` // its signature was checked
 	Started  time.Time       `json:"started"`
 
+	IsInPlace bool `json:"in_place"`
+
 	// A step that has put files in place never runs again, because the files may have changed since.
 	HasFiles   bool `json:"has_files"`
 	HasKeylime bool `json:"has_keylime"`
+	// HasFleets is set once the steps that need the operator's login are done.
+	HasFleets bool `json:"has_fleets"`
 
-	Namespaces []string `json:"namespaces"` // of the fleets in OpenBao
-	Notes      []string `json:"notes"`      // for the summary
+	// The remaining fields are for the summary.
+	Namespaces        []string `json:"namespaces"` // of the fleets in OpenBao
+	FleetFiles        []string `json:"fleet_files"`
+	IsAutoUnsealStale bool     `json:"auto_unseal_stale"`
+	Notes             []string `json:"notes"`
 }
 
 // readProgress returns nil if no restore is unfinished.

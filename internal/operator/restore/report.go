@@ -4,12 +4,9 @@ package restore
 
 import (
 	"fmt"
-	"os"
-	"strings"
 	"time"
 
 	"funlab.casa/omen/internal/operator/backup"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
@@ -54,9 +51,11 @@ func (r *Restore) warn(now time.Time) {
 	manifest := r.Backup.Manifest
 	r.describe(r.Backup, now)
 	if manifest.OpenBao != nil {
-		r.Operator.Say("WARNING: once OpenBao runs, hosts delete each secret that you have created since the backup. " +
-			"To keep those, first copy /run/omen-agent/secrets from the hosts.")
-		r.Operator.Say("WARNING: a host that you have quarantined or removed since the backup can log in again.")
+		r.Operator.Say("WARNING: a host that was quarantined or removed since the backup can log in again.")
+	}
+	if r.IsInPlace {
+		r.warnInPlace()
+		return
 	}
 	if manifest.Keylime != nil {
 		r.Operator.Say("WARNING: a host fails attestation if it runs a program that you have added to its runtime policy since the backup.")
@@ -69,49 +68,13 @@ func (r *Restore) warn(now time.Time) {
 	}
 }
 
-// Finish prints what the restore has done and undone, and ends it.
-func Finish(m backup.Machine, bao *openbao.Client, operator Operator) error {
-	p, err := requireProgress(m)
-	if err != nil {
-		return err
+func (r *Restore) warnInPlace() {
+	r.Operator.Say(`WARNING: Omen's hosts keep the secrets that you have stored since the backup, but OpenBao's other clients lose them. ` +
+		`See "Before a restore, save newer secrets" in /usr/share/doc/omen/docs/reference/restore.md`)
+	config, _ := r.ReadServerConfig() // checkInPlace has read it
+	if !hasStorage(r.Path(config.DataDir)) {
+		r.Operator.Say("WARNING: %s has no storage. If its disk is only not mounted, mount that instead.", config.DataDir)
+		return
 	}
-	var silent []string
-	for _, namespace := range p.Namespaces {
-		for _, host := range bao.WithNamespace(namespace).FindMounts().Hosts() {
-			if host.Report == nil || !host.Report.At.After(p.Started) {
-				silent = append(silent, host.Name)
-			}
-		}
-	}
-	if err := bao.Err(); err != nil {
-		return err
-	}
-	operator.Say("Restored the backup, which is %s.", describeAge(p.Manifest, time.Now()))
-	for _, sentence := range undone(p.Manifest) {
-		operator.Say("%s", sentence)
-	}
-	for _, note := range p.Notes {
-		operator.Say("%s", note)
-	}
-	if len(silent) > 0 {
-		operator.Say("These hosts have not reported since the restore, so their health is unknown: %s", strings.Join(silent, ", "))
-	}
-	// The decrypted files go first, because no later run would delete them once the progress file is gone.
-	if err := os.RemoveAll(m.Path(filesArchive)); err != nil {
-		return err
-	}
-	return os.RemoveAll(m.Path(stateDir))
-}
-
-func undone(m backup.Manifest) (sentences []string) {
-	if m.OpenBao != nil {
-		sentences = append(sentences,
-			"The restore has undone OpenBao's later changes: new hosts, secrets and logins, quarantines, removals, revocations, policies, CA rotations, and the keys of other machines' backups. "+
-				`See "Repeat later changes" in /usr/share/doc/omen/docs/outages.md`,
-			`Auto-unseal is off, because it needs the old machine's TPM. To turn it on, run "omen auto-unseal".`)
-	}
-	if m.Keylime != nil {
-		sentences = append(sentences, "The restore has undone later changes to Keylime's runtime policies and registrations.")
-	}
-	return sentences
+	r.Operator.Say("The restore stops OpenBao, and moves the present storage in %s aside.", config.DataDir)
 }

@@ -3,9 +3,9 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -31,38 +31,38 @@ type Restore struct {
 	backup.Machine
 	Backup      *backup.Backup
 	IsRehearsal bool
+	IsInPlace   bool
 	Operator    Operator
-	TokenFile   string // gets the operator's token
+	TokenFile   string // gets the operator's token, on a machine with OpenBao
 
-	ServerProgram, ServerUser string                      // OpenBao's program, and the user that runs it
-	StartServer               func(context.Context) error // starts the machine's own OpenBao
-	ConnectToLive             func() *openbao.Client      // for a machine without OpenBao
+	ServerProgram, ServerUser string // OpenBao's program, and the user that runs it
+	Server                    Server
+	ConnectToLive             func() *openbao.Client // for a machine without OpenBao
 
 	secrets  secrets
 	progress *progress
+	procDir  string // empty except in tests
 }
 
 // Begin checks the backup, asks for a confirmation, and restores everything except Keylime's servers. If the
-// backup has an OpenBao, it returns how to reach that on loopback. A rehearsal ends before the confirmation.
+// backup has an OpenBao, it returns how to reach that on this machine. A rehearsal ends before the confirmation.
 func (r *Restore) Begin(ctx context.Context) (endpoint Endpoint, err error) {
-	if _, err := r.Check(); err != nil {
+	if _, err := r.Check(ctx); err != nil {
 		return endpoint, err
 	}
 	if r.progress, err = readProgress(r.Machine); err != nil {
 		return endpoint, err
 	}
-	if r.progress == nil {
-		if err := r.prepare(ctx); err != nil || r.IsRehearsal {
-			removeErr := os.RemoveAll(r.Path(stateDir))
-			return endpoint, errors.Join(err, removeErr)
-		}
+	if r.Backup.SnapshotPath == "" {
+		return endpoint, r.restoreWithLiveServer(ctx)
 	}
-	if !r.progress.HasFiles {
-		if err := r.placeMachineFiles(ctx); err != nil {
-			return endpoint, err
-		}
+	if err := r.prepareOnce(func() error { return r.openSnapshot(ctx) }); err != nil || r.IsRehearsal {
+		return endpoint, err
 	}
-	bao, endpoint, err := r.connect(ctx)
+	if err := r.placeOnce(ctx); err != nil {
+		return endpoint, err
+	}
+	bao, endpoint, err := r.startServer(ctx)
 	if err != nil {
 		return endpoint, err
 	}
@@ -73,22 +73,52 @@ func (r *Restore) Begin(ctx context.Context) (endpoint Endpoint, err error) {
 	if err := safefs.WriteFile(r.TokenFile, []byte(token), 0o600); err != nil {
 		return endpoint, err
 	}
-	return endpoint, r.updateFleets(ctx, bao)
+	return endpoint, r.updateOpenBao(ctx, bao)
+}
+
+// restoreWithLiveServer places no file of the archive while it has a login. Whoever has stolen the machine's key
+// can forge an archive, and must not get an administrator's token with it.
+func (r *Restore) restoreWithLiveServer(ctx context.Context) error {
+	if r.progress == nil || !r.progress.HasFleets {
+		err := r.withLogin(r.ConnectToLive(), func(live *openbao.Client) error {
+			if err := r.prepareOnce(func() error { return r.decrypt(live) }); err != nil {
+				return err
+			}
+			if _, err := r.SetUp(live); err != nil {
+				return err
+			}
+			defer live.RequestBackup()
+			return r.updateOpenBao(ctx, live)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return r.placeOnce(ctx)
+}
+
+// prepareOnce leaves nothing behind unless the operator has confirmed.
+func (r *Restore) prepareOnce(open func() error) error {
+	if r.progress != nil {
+		return nil
+	}
+	err := r.prepare(open)
+	if err != nil || r.IsRehearsal {
+		removeErr := os.RemoveAll(r.Path(stateDir))
+		return errors.Join(err, removeErr)
+	}
+	return nil
 }
 
 // prepare does everything up to the operator's confirmation, inside stateDir.
-func (r *Restore) prepare(ctx context.Context) error {
+func (r *Restore) prepare(open func() error) error {
 	if err := os.RemoveAll(r.Path(stateDir)); err != nil { // an interrupted run has left only what this one makes again
 		return err
 	}
 	if err := os.MkdirAll(r.Path(stateDir), 0o711); err != nil {
 		return err
 	}
-	open := r.openSnapshot
-	if r.Backup.SnapshotPath == "" {
-		open = r.openWithLiveServer
-	}
-	if err := open(ctx); err != nil {
+	if err := open(); err != nil {
 		return err
 	}
 	if r.IsRehearsal {
@@ -101,17 +131,8 @@ func (r *Restore) prepare(ctx context.Context) error {
 	if err := r.Operator.Confirm("Restore this backup?"); err != nil {
 		return err
 	}
-	r.progress = &progress{Version: progressVersion, BackupID: r.Backup.ID(), Manifest: r.Backup.Manifest, Started: time.Now()}
+	r.progress = &progress{Version: progressVersion, BackupID: r.Backup.ID(), Manifest: r.Backup.Manifest, Started: time.Now(), IsInPlace: r.IsInPlace}
 	return r.progress.save(r.Machine)
-}
-
-// openWithLiveServer decrypts the archive of a machine without OpenBao.
-func (r *Restore) openWithLiveServer(context.Context) error {
-	live, _, err := r.logIn(r.ConnectToLive())
-	if err != nil {
-		return err
-	}
-	return r.decrypt(live)
 }
 
 // openSnapshot fills loadedData, and checks the operator's secrets and the archive with a copy of that storage.
@@ -146,7 +167,18 @@ func (r *Restore) openSnapshot(ctx context.Context) error {
 	if r.IsRehearsal {
 		return r.rehearse(bao)
 	}
-	return r.decrypt(bao)
+	if err := r.decrypt(bao); err != nil {
+		return err
+	}
+	return r.verifyPlainSnapshot(bao)
+}
+
+// verifyPlainSnapshot must be the last use of the temporary OpenBao. An archive's signature covers its snapshot.
+func (r *Restore) verifyPlainSnapshot(bao *openbao.Client) error {
+	if r.Backup.ArchivePath != "" {
+		return nil
+	}
+	return r.Backup.VerifySnapshot(bao)
 }
 
 // loadSnapshot loads the snapshot into an empty server, stops that server, and copies its storage to loadedData.
@@ -159,6 +191,9 @@ func (r *Restore) loadSnapshot(ctx context.Context, server *stagingServer, empty
 		return server.explain(err)
 	}
 	server.stop()
+	if r.IsRehearsal {
+		return nil
+	}
 	_, err := backup.RunProgram(ctx, "cp", "--archive", "--reflink=auto", server.dataDir(), r.Path(loadedData))
 	return err
 }
@@ -170,12 +205,14 @@ func (r *Restore) decrypt(bao *openbao.Client) error {
 		return err
 	}
 	defer file.Close()
-	if r.Backup.ArchivePath != "" {
-		if err := r.Backup.Decrypt(bao, file); err != nil {
-			return err
-		}
+	switch {
+	case r.Backup.ArchivePath == "":
+	case r.IsInPlace: // Keylime's databases would only fill the disk
+		err = keepGroup(file, backup.MachineFiles, func(w io.Writer) error { return r.Backup.Decrypt(bao, w) })
+	default:
+		err = r.Backup.Decrypt(bao, file)
 	}
-	return file.Close()
+	return cmp.Or(err, file.Close())
 }
 
 // rehearse checks the backup's archive, and the newest archive of each other machine in its directory.
@@ -203,6 +240,9 @@ func (r *Restore) rehearse(bao *openbao.Client) error {
 		r.describe(other, time.Now())
 		isComplete = isComplete && len(other.Manifest.Failed) == 0
 	}
+	if err := r.verifyPlainSnapshot(bao); err != nil {
+		return err
+	}
 	if !isComplete {
 		return errors.New("the backup can be restored, but lacks the parts that its job could not save")
 	}
@@ -210,39 +250,27 @@ func (r *Restore) rehearse(bao *openbao.Client) error {
 	return nil
 }
 
-// connect returns a client without a token for the OpenBao that serves the site from now on.
-func (r *Restore) connect(ctx context.Context) (*openbao.Client, Endpoint, error) {
-	if r.progress.Manifest.OpenBao == nil {
-		return r.ConnectToLive(), Endpoint{}, nil
-	}
+// startServer returns a client without a token for the restored OpenBao, once that is active.
+func (r *Restore) startServer(ctx context.Context) (*openbao.Client, Endpoint, error) {
 	endpoint, err := r.findEndpoint()
 	if err != nil {
 		return nil, endpoint, err
 	}
 	r.Operator.Say("Starting OpenBao.")
-	if err := r.StartServer(ctx); err != nil {
+	if err := r.Server.Start(ctx); err != nil {
 		return nil, endpoint, err
 	}
-	bao := openbao.ConnectOnLoopback(ctx, endpoint.address(), endpoint.CAFile)
+	bao := endpoint.connect(ctx)
 	if err := awaitListener(bao); err != nil {
+		return nil, endpoint, err
+	}
+	if err := r.tryAutoUnseal(ctx, bao); err != nil {
 		return nil, endpoint, err
 	}
 	if err := r.unseal(bao); err != nil {
 		return nil, endpoint, err
 	}
 	return bao, endpoint, await(bao, "become active", (*openbao.Client).IsActive)
-}
-
-// StartService enables and starts openbao.service.
-func StartService(ctx context.Context) error {
-	if _, err := backup.RunProgram(ctx, "systemctl", "daemon-reload"); err != nil {
-		return err
-	}
-	_, _ = backup.RunProgram(ctx, "systemctl", "reset-failed", "openbao.service") // fails if the unit has never run
-	if _, err := backup.RunProgram(ctx, "systemctl", "enable", "--now", "openbao.service"); err != nil {
-		return fmt.Errorf("start OpenBao with the restored %s: %w", backup.ServerConfigFile, err)
-	}
-	return nil
 }
 
 // isSameName compares host names without their domains.

@@ -6,7 +6,6 @@ import (
 	"archive/zip"
 	"bytes"
 	"compress/gzip"
-	"context"
 	"errors"
 	"io"
 	"os"
@@ -17,9 +16,13 @@ import (
 	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/errhint"
 )
 
 const sshKey = "-----BEGIN OPENSSH PRIVATE KEY-----\nssh-secret\n"
+
+// appliedFleets has the content "applied-fleet".
+const appliedFleets = `{"version":1,"files":[{"address":"https://bao:8200","namespace":"","path":"/home/ada/fleet.toml","content":"YXBwbGllZC1mbGVldA=="}]}`
 
 // newFullSite returns a site whose machine has one of each kind of file, and its backup.
 func newFullSite(t *testing.T) (s *site, archive, snapshot string) {
@@ -33,7 +36,7 @@ func newFullSite(t *testing.T) (s *site, archive, snapshot string) {
 	s.write("/usr/local/bin/copy", "#!/bin/sh\n# site-password\n", 0o750)
 	s.write("/usr/local/bin/alert", "the old alert program", 0o755)
 	s.write("/srv/fleet.toml", "edited since", 0o600)
-	must.OK(t, s.RecordFleetFile(backup.FleetFile{Path: "/dev/stdin", Content: []byte("applied-fleet")}))
+	s.write(backup.AppliedFleetsFile, appliedFleets, 0o600)
 	must.Get(s.SetUp(s.bao))(t)
 	files := s.save(t, s.machine)
 	return s, files[0], files[1]
@@ -60,15 +63,15 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 	m.write("/usr/local/bin/alert", "from a package", 0o755)
 	o := &operator{answers: append(s.unsealKeys[:2:2], "ada", password)}
 	o.onConfirm = func() error {
-		wantText(t, o.transcript.String(), "hosts delete each secret", "3 days old", "/etc/omen/copy-key, which has an SSH key")
+		wantText(t, o.transcript.String(), "can log in again", "3 days old", "/etc/omen/copy-key, which has an SSH key")
 		if m.server != nil || m.has(backup.ServerConfigFile) {
 			t.Error("the machine has changed before the confirmation")
 		}
 		return nil
 	}
-	interrupted := m.newRestore(snapshot, o)
-	interrupted.StartServer = func(context.Context) error { return errors.New("interrupted") }
-	wantError(t, interrupted.begin(t), "interrupted")
+	m.startErr = errors.New("interrupted")
+	wantError(t, m.newRestore(snapshot, o).begin(t), "interrupted")
+	m.startErr = nil
 
 	// The next run keeps what the operator has corrected in between, and needs no second confirmation.
 	m.write("/etc/omen/backup.env", "corrected", 0o600)
@@ -102,7 +105,7 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 			t.Errorf("%s has the mode %v, want %v", name, got, want)
 		}
 	}
-	for _, name := range []string{"/etc/omen/copy-key", "/etc/omen/backup.key", "/etc/keylime/certs", "/etc/keylime/verifier.conf.d/50-omen.conf"} {
+	for _, name := range []string{"/etc/omen/copy-key", "/etc/omen/backup.key", backup.StatusTokenFile, "/home/ada", "/etc/keylime/certs", "/etc/keylime/verifier.conf.d/50-omen.conf"} {
 		if m.has(name) {
 			t.Errorf("%s was restored", name)
 		}
@@ -120,12 +123,14 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 	other.Backup = must.Get(backup.Open(copyToNewDir(t, snapshot)))(t)
 	wantError(t, other.begin(t), "unfinished restore")
 
-	must.OK(t, Finish(m.Machine, bao, o))
-	wantText(t, o.transcript.String(), "3 days old", "has undone", "/root/fleet.toml", backup.RestoredDataDir)
+	m.finish(bao, o)
+	wantText(t, o.transcript.String(), "3 days old", "Next steps:\n1. Repeat", "--file /root/fleet.toml", "may be outdated", backup.RestoredDataDir)
 	if m.has(stateDir) {
 		t.Errorf("%s is left", stateDir)
 	}
-	wantError(t, m.newRestore(archive, s.asRoot()).begin(t), "already has data")
+	err := m.newRestore(archive, s.asRoot()).begin(t)
+	wantError(t, err, "already has data")
+	wantText(t, errhint.Of(err), "--in-place")
 }
 
 func copyToNewDir(t *testing.T, paths ...string) (first string) {

@@ -34,10 +34,11 @@ const (
 // A stagingServer is an OpenBao that only root can reach, through a Unix socket. It has no network, so it
 // accepts no host, and cannot revoke a lease on another machine.
 type stagingServer struct {
-	dir     string
-	args    []string // of stagingScript
-	process *exec.Cmd
-	ctx     context.Context // ends when the process exits
+	dir      string
+	args     []string // of stagingScript
+	liveLogs []string // the audit logs of the machine's own OpenBao
+	process  *exec.Cmd
+	ctx      context.Context // ends when the process exits
 }
 
 // stagingConfig has a TCP listener only because Raft needs one.
@@ -56,9 +57,13 @@ listener "unix" { address = "socket" }
 `
 
 // stagingScript starts the program $1 as the user $0, with a /var/log of its own that has the directories in the
-// other arguments. OpenBao stays a standby if it cannot open the audit log that the snapshot names.
+// other arguments. OpenBao stays a standby if it cannot open the audit log that the snapshot names. It must not
+// write to those in LIVE_LOGS, which has one path in each line. If memory runs out, the kernel ends it first.
 const stagingScript = `program=$1
 shift
+echo 1000 >/proc/self/oom_score_adj
+install -o "$0" /dev/null audit.log
+echo "$LIVE_LOGS" | while read -r log; do [ ! -f "$log" ] || mount --bind audit.log "$log"; done
 mount -t tmpfs -o mode=1777 tmpfs /var/log
 install -d -o "$0" "$@"
 exec setpriv --reuid="$0" --regid="$(id -g "$0")" --clear-groups --no-new-privs --pdeathsig=KILL "$program" server -config=openbao.hcl`
@@ -73,6 +78,8 @@ func (r *Restore) stagingAuditDirs() []string {
 
 func (r *Restore) newStagingServer() (*stagingServer, error) {
 	s := &stagingServer{dir: r.Path(stagingDir), args: append([]string{r.ServerUser, r.ServerProgram}, r.stagingAuditDirs()...)}
+	own, _ := r.ReadServerConfig() // a new machine may have none
+	s.liveLogs = own.AuditLogs
 	config := stagingConfig
 	if _, err := os.Stat(r.Path(pluginDir)); err == nil {
 		config += fmt.Sprintf("plugin_directory = %q\n", r.Path(pluginDir))
@@ -99,7 +106,7 @@ func (s *stagingServer) start(ctx context.Context) (*openbao.Client, error) {
 	defer log.Close()
 	process := exec.CommandContext(ctx, "unshare", append([]string{"--net", "--mount", "sh", "-ec", stagingScript}, s.args...)...)
 	process.Dir = s.dir
-	process.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
+	process.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "TMPDIR=" + s.dir, "LIVE_LOGS=" + strings.Join(s.liveLogs, "\n")}
 	process.Stdout = log
 	process.Stderr = log
 	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // it gets no terminal, and its plugin stops with it

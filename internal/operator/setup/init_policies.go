@@ -16,19 +16,31 @@ func (i *initializer) planPolicies() {
 		path := openbao.PolicyPath(policy.name)
 		var stored string
 		isReadable := i.Bao.IfAllowed(func(bao *openbao.Client) {
-			stored = strings.TrimSpace(openbao.Get[struct{ Policy string }](bao, path).Policy)
+			stored = readPolicy(bao, policy.name)
 		})
-		_, rules, _ := strings.Cut(stored, "\n")
 		switch {
 		case stored == strings.TrimSpace(policy.text()):
 		case !isReadable || i.Bao.CannotUpdate(path):
 			i.Notef("this token may not store the policy %s", policy.name)
-		case stored == "" || stored == staffPolicy{rules: rules}.text():
+		case stored == "" || isUnedited(stored):
 			i.Add("store the policy "+policy.name, policy.change())
 		default:
 			i.Notef("the policy %s was edited or written by hand, and stays unchanged. To see the current rules, run: omen init --policies", policy.name)
 		}
 	}
+	if i.Bao.Namespace == "" {
+		UpdateBackupPolicy(i.Plan)
+	}
+}
+
+func readPolicy(bao *openbao.Client, name string) string {
+	return strings.TrimSpace(openbao.Get[struct{ Policy string }](bao, openbao.PolicyPath(name)).Policy)
+}
+
+// isUnedited reports whether a stored policy still has the checksum in its first line.
+func isUnedited(stored string) bool {
+	_, rules, _ := strings.Cut(stored, "\n")
+	return stored == staffPolicy{rules: rules}.text()
 }
 
 // plannedRootMounts is like [rootMounts], but includes the CAs that the plan has yet to create.

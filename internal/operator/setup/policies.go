@@ -29,7 +29,7 @@ type grant struct{ capabilities, paths, extraFields string }
 var onCallGrants = []grant{
 	{"read list", "AUTH/host/+ AUTH/hosts/detailed AUTH/verdict/+ AUTH/statistics AUTH/pending PKI/roles/* PKI/certs/* PKI/crl/rotate", ""},
 	{"read", "AUTH/fleet AUTH/join-document/+ AUTH/keylime", ""},
-	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable PKI/revoke sys/capabilities-self", ""},
+	{"update", "AUTH/host/+/quarantine AUTH/host/+/enable AUTH/changes PKI/revoke sys/capabilities-self", ""},
 	{"update", "identity/lookup/entity", onlyTPMAliasParameters},
 }
 

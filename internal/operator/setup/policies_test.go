@@ -18,3 +18,9 @@ func TestStatusPolicyOfSetupCountsAsUnedited(t *testing.T) {
 		t.Errorf("the file must be:\n%s", want)
 	}
 }
+
+func TestPackageHasCurrentBackupPolicy(t *testing.T) {
+	if stored := string(must.Get(os.ReadFile("../../../dist/backup/omen-backup.hcl"))(t)); stored != backupPolicy.text() {
+		t.Errorf("the file must be:\n%s", backupPolicy.text())
+	}
+}
