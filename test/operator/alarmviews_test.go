@@ -22,7 +22,8 @@ import (
 )
 
 func TestEveryAlarmIsInEveryView(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	hostReport := report.Report{Version: "v0.3.0", Document: f.StoreJoinDocument()}
 	web := f.NewHost("web")
 	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.test\"\n", web.ID))

@@ -24,7 +24,7 @@ type servingFleet struct {
 
 func newServingFleet(t *testing.T, size int) *servingFleet {
 	t.Helper()
-	f := &servingFleet{Fleet: server.NewFleet(t), t: t}
+	f := &servingFleet{Fleet: newFleet(t), t: t}
 	digest := f.StoreJoinDocument()
 	var hosts []*fleettest.Host
 	for _, name := range numbered("web%d", size) {
@@ -57,12 +57,13 @@ func observeRequests(t *testing.T, observe func(*http.Request)) {
 		forward.ServeHTTP(w, r)
 	}))
 	t.Cleanup(front.Close)
-	t.Setenv("BAO_ADDR", front.URL)
-	t.Setenv("BAO_CACERT", front.CAFile)
+	setenv(t, "BAO_ADDR", front.URL)
+	setenv(t, "BAO_CACERT", front.CAFile)
 }
 
 // Setting up 200 hosts takes too long, so the test extrapolates from two small fleets.
 func TestRequestsOfAddingNameInLargeFleet(t *testing.T) {
+	t.Parallel()
 	const small, larger, large = 2, 5, 200
 	withYes, withPrompt := map[int]int{}, map[int]int{}
 	for _, size := range []int{small, larger} {
@@ -91,6 +92,7 @@ func TestRequestsOfAddingNameInLargeFleet(t *testing.T) {
 }
 
 func TestApplyStopsIfRoleChangesDuringQuestion(t *testing.T) {
+	t.Parallel()
 	f := newServingFleet(t, 2)
 	apply := f.applyWithName("new.test")
 	edit := func() {
@@ -103,6 +105,7 @@ func TestApplyStopsIfRoleChangesDuringQuestion(t *testing.T) {
 }
 
 func TestApplyWithYesStopsIfFleetChangesBeforeLock(t *testing.T) {
+	t.Parallel()
 	const roles = fleettest.PKIPath + "/roles/"
 	for name, edit := range map[string]func(*servingFleet){
 		"own role": func(f *servingFleet) {

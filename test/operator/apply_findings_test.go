@@ -15,7 +15,8 @@ import (
 )
 
 func TestDriftHidesNoProblemInApply(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	web := f.NewHost("web")
 	r := report.Report{Version: "v0.3.0", Document: f.StoreJoinDocument()}
 	apply := "apply -y -f " + writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.test\"\nredis = \"cache.test\"\n", web.ID))

@@ -19,7 +19,7 @@ import (
 func writeFleetFile(t *testing.T, hosts string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet.toml")
-	must.OK(t, os.WriteFile(path, fmt.Appendf(nil, "server = %q\n%s", os.Getenv("BAO_ADDR"), hosts), 0o600))
+	must.OK(t, os.WriteFile(path, fmt.Appendf(nil, "server = %q\n%s", getenv(t, "BAO_ADDR"), hosts), 0o600))
 	return path
 }
 
@@ -47,7 +47,8 @@ func startClosingListener(t *testing.T) string {
 }
 
 func TestPlanAndApply(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	file := writeFleetFile(t, numberedHostTable(3, "")+numberedHostTable(4, ""))
 	runOmen(t, "", "plan", "-f", file).expect(1, "is not set up for hosts", "hint: .*omen init")
 	f.StoreJoinDocument()
@@ -55,15 +56,15 @@ func TestPlanAndApply(t *testing.T) {
 	runOmen(t, "", "plan", "-f", file, "--commands").expect(10, `(?m)^bao write auth/tpm/host/web4 roles=omen tpm_ids=sha256-0+4$`)
 	runOmen(t, "y\n", "apply", "-f", file).expect(2, "nginx: add web3.example.test", "hint: .*--yes")
 
-	address := os.Getenv("BAO_ADDR")
+	address := getenv(t, "BAO_ADDR")
 	baoProxy := f.StartProxy()
-	t.Setenv("BAO_ADDR", baoProxy.Address)
+	setenv(t, "BAO_ADDR", baoProxy.Address)
 	baoProxy.DenyWrites("/sys/policies/acl/omen-host-web4")
 	runOmen(t, "", "apply", "-f", file, "--yes").expect(3, `(?m)^web3  to finish, run the join command on the host. To print that command, run: omen join-command nginx$`,
 		`(?m)^web4: write sys/policies/acl/omen-host-web4: HTTP 403: permission denied$`, `(?m)^  hint: log in with a token that is allowed to do this`,
 		`(?m)^  not done: update the host's policy; enrol the TPM$`,
 		"error: apply failed on 1 of 2 hosts: web4", "hint: .*the same command again")
-	t.Setenv("BAO_ADDR", address)
+	setenv(t, "BAO_ADDR", address)
 
 	var got struct {
 		Hosts []struct {
@@ -101,8 +102,9 @@ func TestPlanAndApply(t *testing.T) {
 }
 
 func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
+	t.Parallel()
 	const hosts = 50
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	var tables strings.Builder
 	for i := range hosts {
@@ -111,7 +113,7 @@ func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 	oneHostFile := writeFleetFile(t, numberedHostTable(0, ""))
 	manyHostsFile := writeFleetFile(t, tables.String())
 	baoProxy := f.StartProxy()
-	t.Setenv("BAO_ADDR", baoProxy.Address)
+	setenv(t, "BAO_ADDR", baoProxy.Address)
 	countRequests := func(file string) int {
 		t.Helper()
 		runOmen(t, "", "apply", "-f", file, "--yes").expect(0)
@@ -128,7 +130,7 @@ func TestPlanSendsAtMostTwoRequestsPerHost(t *testing.T) {
 }
 
 func TestErrorForFullNameGivesShortName(t *testing.T) {
-	server.NewFleet(t).StoreJoinDocument()
+	newFleet(t).StoreJoinDocument()
 	t.Chdir(filepath.Dir(writeFleetFile(t, "[host.\"web5.example.test\"]\nnginx = \"web5.example.test\"\n")))
 	for command, code := range map[string]int{"apply": 2, "renew": 2, "settings": 2, "approve": 1, "host": 1, "quarantine -y": 1} {
 		runOmenLine(t, command+" web5.example.test").expect(code, `short name, which would be web5\n`)

@@ -12,7 +12,8 @@ import (
 )
 
 func TestAuditFindings(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test", "www.example.test")
 	f.Enrol("db", "nginx", "db.example.test", "www.example.test")
 	web.Login()

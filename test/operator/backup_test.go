@@ -16,6 +16,7 @@ import (
 )
 
 func TestBackupDeletesNothingAfterFailure(t *testing.T) {
+	t.Parallel()
 	script := must.Get(filepath.Abs("../../dist/backup/omen-backup.sh"))(t)
 	dir := t.TempDir()
 	old := filepath.Join(dir, "openbao-20200101T000000Z.snap")
@@ -23,10 +24,10 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 	must.OK(t, os.WriteFile(old, nil, 0o600))
 	must.OK(t, os.Chtimes(old, time.Time{}, time.Now().AddDate(0, 0, -30)))
 	must.OK(t, os.WriteFile(alert, []byte("#!/bin/sh\necho \"alert: $OMEN_LEVEL $OMEN_KIND $(umask)\"\n"), 0o700))
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Write("sys/policies/acl/nothing", map[string]any{"policy": `path "nothing" { capabilities = ["read"] }`})
-	t.Setenv("BAO_TOKEN", f.CreateToken("nothing"))
-	t.Setenv("OMEN_ALERT", alert)
+	setenv(t, "BAO_TOKEN", f.CreateToken("nothing"))
+	setenv(t, "OMEN_ALERT", alert)
 
 	r := runShell(t, "cd "+dir+" && umask 022 && sh "+script)
 	if r.code == 0 || !strings.Contains(r.stderr, "snapshot") || r.stdout != "alert: critical backup 0077\n" {
@@ -38,7 +39,8 @@ func TestBackupDeletesNothingAfterFailure(t *testing.T) {
 }
 
 func TestApplyStoresItsFileAndOnlyChangesNeedBackup(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	text := fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.example.test\"\n", f.NewHost("web").ID)
 	marker := f.Read("auth/tpm/changes")["marker"]
@@ -71,10 +73,10 @@ func TestApplyStoresItsFileAndOnlyChangesNeedBackup(t *testing.T) {
 		}
 	}
 	f.Write("sys/policies/acl/older", map[string]any{"policy": `path "auth/tpm/fleet-file" { capabilities = ["deny"] }`})
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator", "older"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-operator", "older"))
 	runOmen(t, "", "apply", "-y", "--prune", "-f", writeFleetFile(t, renamed)).expect(0, "backups will lack this version")
 	want(true, text+"# a comment\n")
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-on-call"))
 	runOmen(t, "", "quarantine", "web", "-y").expect(0)
 	want(true, text+"# a comment\n")
 }

@@ -24,7 +24,7 @@ type bootFleet struct {
 
 func newBootFleet(t *testing.T, names ...string) *bootFleet {
 	t.Helper()
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor", "pcrs": "0,1,2,3,4,5,6,7"})
 	b := &bootFleet{t: t}
@@ -74,6 +74,7 @@ func (b *bootFleet) enforceSigned() {
 }
 
 func TestSignedBootJudgesRecordedBoots(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web")
 	b.enforceSigned()
 	for _, name := range bootlogs.Routine() {
@@ -95,6 +96,7 @@ func TestSignedBootJudgesRecordedBoots(t *testing.T) {
 }
 
 func TestPrintedSettingAcceptsSignedBoot(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web")
 	web := b.hosts[0]
 	b.enforceSigned()
@@ -118,6 +120,7 @@ func TestPrintedSettingAcceptsSignedBoot(t *testing.T) {
 }
 
 func TestSignedBootNeedsSecureBootAndLog(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web", "db")
 	web := b.hosts[0]
 	b.boot(web, "secure-boot-off", "")
@@ -152,6 +155,7 @@ func TestSignedBootNeedsSecureBootAndLog(t *testing.T) {
 }
 
 func TestPinStaysUntilSignedBootIsEnforced(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web")
 	web := b.hosts[0]
 	b.apply(`boot = "enforce"`).expect(0)
@@ -165,6 +169,7 @@ func TestPinStaysUntilSignedBootIsEnforced(t *testing.T) {
 }
 
 func TestPlanNamesPinsWithoutKernel(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web", "db")
 	b.boot(b.hosts[0], "secure-boot-off", "")
 	b.apply(`boot = "enforce"`).expect(0)
@@ -172,6 +177,7 @@ func TestPlanNamesPinsWithoutKernel(t *testing.T) {
 }
 
 func TestPromoteShowsEachChangeOnce(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web1", "web2", "web3", "web4", "db")
 	b.apply(`boot = "enforce"`).expect(0)
 	updates := map[int]string{0: "new-kernel", 1: "new-kernel", 2: "dbx-update", 4: "new-kernel"}
@@ -187,6 +193,7 @@ func TestPromoteShowsEachChangeOnce(t *testing.T) {
 }
 
 func TestPromoteNeverAcceptsUnsignedBoot(t *testing.T) {
+	t.Parallel()
 	b := newBootFleet(t, "web1", "web2")
 	b.enforceSigned()
 	b.boot(b.hosts[0], "shim-validation-off", attest.RuleBootPolicy)

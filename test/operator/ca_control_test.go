@@ -5,12 +5,10 @@ package operator
 import (
 	"crypto/x509"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
@@ -30,7 +28,7 @@ func parseCertificate(t *testing.T, text any) *x509.Certificate {
 // first root of the join document.
 func acceptedSuccessors(t *testing.T) []issuer.Rotation {
 	t.Helper()
-	bao := openbao.Open(t.Context())
+	bao := connect(t).FindMounts()
 	return issuer.Successors(bao.Chain(fleettest.PKIPath, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now())
 }
 
@@ -54,7 +52,7 @@ func announceRootWithoutMarker(f *fleettest.Fleet, root any) {
 // publishRoots publishes a new join document whose PKI mount has the given roots.
 func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
 	t.Helper()
-	current := openbao.Open(t.Context()).Fleet()
+	current := connect(t).FindMounts().Fleet()
 	current.PKI.Root = pem
 	text, err := current.Encode()
 	must.OK(t, err)
@@ -63,6 +61,7 @@ func publishRoots(t *testing.T, f *fleettest.Fleet, pem string) {
 }
 
 func TestReplaceIgnoresPlantedRoots(t *testing.T) {
+	t.Parallel()
 	f := newInitializedFleet(t, "")
 	f.MountPKI("pki_lab")
 	var planted []*x509.Certificate
@@ -82,6 +81,7 @@ func TestReplaceIgnoresPlantedRoots(t *testing.T) {
 }
 
 func TestForeignRootIsFlagged(t *testing.T) {
+	t.Parallel()
 	f := newInitializedFleet(t, "")
 	ownRoot := runOmenLogged(t, "ca --pem").stdout
 	otherRoot := f.Write("pki_root/root/rotate/internal", map[string]any{"common_name": "Other", "key_type": "ec", "ttl": "80000h"})["certificate"]
@@ -98,9 +98,10 @@ func TestForeignRootIsFlagged(t *testing.T) {
 }
 
 func TestDomainCaveatsPrecedeConfirmation(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
-	command := "init --domain example.test --address " + os.Getenv("BAO_ADDR")
+	command := "init --domain example.test --address " + getenv(t, "BAO_ADDR")
 	const unconfirmed = 2
 	runOmenLogged(t, command).expect(unconfirmed, "is permanent")
 	runOmenLogged(t, command+" --yes").expect(0)

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/baotest"
@@ -74,11 +73,11 @@ omen init --yes --address $BAO_ADDR --pki pki_int --pki-root OLD-ROOT.pem
 // directory, outside OpenBao.
 func newFleetWithExternalRoot(t *testing.T, options string) *fleettest.Fleet {
 	t.Helper()
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
 	bao, err := baotest.FindBao()
 	must.OK(t, err)
-	t.Setenv("OMEN_BAO", bao)
+	setenv(t, "OMEN_BAO", bao)
 	t.Chdir(t.TempDir())
 	runShell(t, fmt.Sprintf(externalRootScript, options)).expect(0)
 	return f
@@ -97,7 +96,7 @@ func TestRotationWithExternalRootKey(t *testing.T) {
 	runShell(t, "set -e\n"+commands).expect(0)
 	runOmenLogged(t, "ca replace -y").expect(10, `create the intermediate CA "Example CA 2" in pki_int, under the new root`)
 
-	bao := openbao.Open(t.Context())
+	bao := connect(t).FindMounts()
 	if found := issuer.Successors(bao.Chain(fleettest.PKIPath, "default")[1:], bao.Fleet().PKI.Roots()[:1], time.Now()); len(found) != 1 {
 		t.Errorf("hosts find %d successors", len(found))
 	}
@@ -142,19 +141,19 @@ func TestRotationKeepsRootInUse(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(10, "turn off default_follows_latest_issuer in pki_root")
 	runOmenLogged(t, "ca").expect(0, `(?m)^pki_keylime_clients root +expires \S+ \S+ UTC  issues`)
 	finishRotation(t, 2).expect(0, `"Omen Root CA" and its key stay in pki_root, because .* "vpn.example.test"`, "does not store the certificates of pki_int/roles/unkept")
-	if name := openbao.Connect(t.Context()).Chain("pki_root", "default")[0].Subject.CommonName; name != "Omen Root CA" || len(f.List("pki_root/keys")) != 2 {
+	if name := connect(t).Chain("pki_root", "default")[0].Subject.CommonName; name != "Omen Root CA" || len(f.List("pki_root/keys")) != 2 {
 		t.Errorf("the default of pki_root is %s", name)
 	}
 }
 
 // An expired CA cannot issue certificates, so waiting for the hosts to renew would be pointless.
 func TestExpiredCARotationSkipsWait(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Delete(fleettest.PKIPath + "/root")
 	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
 	f.StoreJoinDocument()
 	f.Enrol("web", "nginx", "web.example.test").Login()
-	notAfter := openbao.Connect(t.Context()).Chain(fleettest.PKIPath, "default")[0].NotAfter
+	notAfter := connect(t).Chain(fleettest.PKIPath, "default")[0].NotAfter
 	wait.For(t, time.Minute, "the CA to expire", func() bool { return !time.Now().Before(notAfter) })
 	runOmenLogged(t, "ca replace -y").expect(10, `"Brief" has expired, so no host will accept its successor`)
 	runOmenLogged(t, "ca replace -y").expect(10, `start issuing certificates from "Brief 2"`, "0 of 1 hosts")
@@ -164,7 +163,7 @@ func TestExpiredCARotationSkipsWait(t *testing.T) {
 // TestManuallyReplacedCAIsReported checks that omen detects a CA that is not in the join document,
 // and prints a command that repairs the fleet.
 func TestManuallyReplacedCAIsReported(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	runOmenLogged(t, "ca").expect(1, "OpenBao has no join document")
 	f.StoreJoinDocument()
 	f.Delete(fleettest.PKIPath + "/root")
@@ -174,14 +173,14 @@ func TestManuallyReplacedCAIsReported(t *testing.T) {
 	runOmenLogged(t, "ca replace -y").expect(1, "does not chain to a root in the join document", "omen init --pki-root FILE")
 	refused := runOmenLogged(t, "init --yes")
 	refused.expect(1, `no longer chains to the fleet's root, but to "By hand"`)
-	refused.runHint("omen init", "FILE", file).expect(0, `hosts will trust the root "By hand"`, os.Getenv("BAO_ADDR"))
+	refused.runHint("omen init", "FILE", file).expect(0, `hosts will trust the root "By hand"`, getenv(t, "BAO_ADDR"))
 	runOmenLogged(t, "ca").expect(0, "By hand")
 }
 
 func TestMissedRotationRequiresRejoin(t *testing.T) {
 	f := newInitializedFleet(t, "")
 	web := f.NewHost("web")
-	joined := openbao.Open(t.Context()).FleetLock().Digest
+	joined := connect(t).FindMounts().FleetLock().Digest
 	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nnginx = \"web.example.test\"\n", web.ID))
 	runOmenLogged(t, "apply -y -f "+file).expect(0)
 	needsRejoin := func(trusted []string) bool {

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/testutil/fleettest"
 )
 
@@ -17,7 +16,7 @@ import (
 // given generation number. It also checks that "omen init" has nothing to do.
 func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 	t.Helper()
-	bao := openbao.Connect(t.Context())
+	bao := connect(t)
 	for mount, want := range map[string][]string{
 		"pki_root": {"Omen Root CA"}, fleettest.PKIPath: {"Omen Intermediate CA", "Omen Root CA"},
 	} {
@@ -53,6 +52,7 @@ func wantRotationComplete(t *testing.T, f *fleettest.Fleet, generation int) {
 // TestReplaceCA rotates the CAs with a token that has only the printed policy omen-operator, and
 // adds name constraints to the new root.
 func TestReplaceCA(t *testing.T) {
+	t.Parallel()
 	f := newInitializedFleet(t, "")
 	web := f.Enrol("web", "nginx", "web.example.test")
 	db := f.Enrol("db", "nginx", "db.other.test")

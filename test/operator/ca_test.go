@@ -5,11 +5,9 @@ package operator
 import (
 	"crypto/sha256"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/setup"
 	"funlab.casa/omen/internal/shared/report"
 	"funlab.casa/omen/internal/testutil/fleettest"
@@ -29,9 +27,9 @@ func runOmenLogged(t *testing.T, command string) *result {
 // newInitializedFleet returns a fleet whose CAs were created by "omen init" with the given flags.
 func newInitializedFleet(t *testing.T, flags string) *fleettest.Fleet {
 	t.Helper()
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Delete("sys/mounts/" + fleettest.PKIPath)
-	runOmenLogged(t, "init --yes --address "+os.Getenv("BAO_ADDR")+" "+flags).expect(0)
+	runOmenLogged(t, "init --yes --address "+getenv(t, "BAO_ADDR")+" "+flags).expect(0)
 	return f
 }
 
@@ -56,8 +54,9 @@ func reportRoots(f *fleettest.Fleet, host string, roots, system []string) {
 }
 
 func TestCAShowsRootsAndTrustingHosts(t *testing.T) {
+	t.Parallel()
 	f := newInitializedFleet(t, "--domain Example.test --domain other.test")
-	if ca := openbao.Connect(t.Context()).Chain(fleettest.PKIPath, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
+	if ca := connect(t).Chain(fleettest.PKIPath, "default")[0]; fmt.Sprint(ca.PermittedDNSDomains) != "[example.test other.test localhost]" {
 		t.Errorf("the intermediate is for %q", ca.PermittedDNSDomains)
 	}
 	runOmenLogged(t, "init --domain other.test --domain example.test").expect(0, "OpenBao is ready")

@@ -30,7 +30,8 @@ func runAndCount(t *testing.T, command, substring string) (got *result, requests
 }
 
 func TestStatusReadsHostsOwnSecretsOnlyWithoutSharedValue(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	digest := f.StoreJoinDocument()
 	storePolicies(t, f)
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv-v2"})
@@ -76,8 +77,9 @@ func TestStatusReadsHostsOwnSecretsOnlyWithoutSharedValue(t *testing.T) {
 
 // The certificate list cannot tell which of two roles with the same name has signed a certificate.
 func TestStatusTakesCertificatesWithSharedNameFromList(t *testing.T) {
+	t.Parallel()
 	const name = "web.example.test"
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	digest := f.StoreJoinDocument()
 	web := f.NewHost("web")
 	apply := func(names string) {
@@ -125,6 +127,7 @@ func TestStatusTakesCertificatesWithSharedNameFromList(t *testing.T) {
 }
 
 func TestOmenReadsKeylimeRecordsAsOneText(t *testing.T) {
+	t.Parallel()
 	newKeylimeFleet(t)
 	got, requests := runAndCount(t, "omen hosts", "/keylime?after=&packed=true")
 	got.expect(0, "node")

@@ -10,6 +10,7 @@ import (
 )
 
 func TestEnableReadsKeylimeRecordsFixedNumberOfTimes(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	names := numbered("web%d", 5)
 	tables := f.hosts

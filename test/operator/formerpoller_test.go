@@ -25,6 +25,7 @@ func (f *keylimeFleet) moveTenant() (hosts string) {
 }
 
 func TestUnlistedHostThatStillReportsOnKeylimeIsNamed(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	hosts := f.moveTenant()
 	f.omen("plan").expect(10, formerPollerNote)
@@ -47,6 +48,7 @@ func TestUnlistedHostThatStillReportsOnKeylimeIsNamed(t *testing.T) {
 }
 
 func TestNamedPlanReadsOnlyPoliciesOfPossibleFormerPollers(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	f.Enrol("unreported", "nginx", "unreported.example.test")
 	f.moveTenant()

@@ -4,7 +4,6 @@ package operator
 
 import (
 	"os"
-	"os/exec"
 	"testing"
 
 	"funlab.casa/omen/internal/testutil/fleettest"
@@ -14,13 +13,14 @@ import (
 // TestApplyReleasesLockIfTerminalCloses checks that "omen apply" releases the fleet's lock on
 // SIGHUP, and when the reader of its output exits.
 func TestApplyReleasesLockIfTerminalCloses(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	dir := t.TempDir() // holds a fake ssh that sends SIGHUP to omen
 	must.OK(t, os.WriteFile(dir+"/ssh", []byte("#!/bin/sh\n[ \"$1\" = -G ] && exit\nkill -HUP $PPID\nexec sleep 60\n"), 0o700))
-	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	setenv(t, "PATH", dir+":"+getenv(t, "PATH"))
 	for _, hosts := range []string{"[host.off]\nnginx = \"off.example.test\"\n", numberedHostTable(1, "")} {
-		apply := exec.CommandContext(t.Context(), "env", "--default-signal", omenBinary, "apply", "-y", "-f", writeFleetFile(t, hosts))
+		apply := newCommand(t, "env", "--default-signal", omenBinary, "apply", "-y", "-f", writeFleetFile(t, hosts))
 		reader, err := apply.StdoutPipe()
 		must.OK(t, err)
 		reader.Close()

@@ -71,7 +71,7 @@ func TestHintsForExternalRootKey(t *testing.T) {
 }
 
 func TestHintForExpiredCA(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Delete(fleettest.PKIPath + "/root")
 	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "2s"})
 	oldDigest := f.StoreJoinDocument()
@@ -86,7 +86,7 @@ func TestHintForExpiredCA(t *testing.T) {
 // TestHintsForRemovedSettings uses a host that still has a secret or a trusted root
 // that the fleet file does not list. It runs the "omen apply" commands that "omen plan" suggests.
 func TestHintsForRemovedSettings(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	digest := f.StoreJoinDocument()
 	f.Write("sys/mounts/kv", map[string]any{"type": "kv-v2"})
 	web := f.NewHost("web")

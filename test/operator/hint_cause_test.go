@@ -10,7 +10,8 @@ import (
 
 // The exit codes are those that the status has always had.
 func TestForeignResponseIsNotBlamedOnOpenBao(t *testing.T) {
-	server.NewFleet(t)
+	t.Parallel()
+	newFleet(t)
 	for _, tc := range []struct {
 		status             int
 		body               string
@@ -32,6 +33,7 @@ func TestForeignResponseIsNotBlamedOnOpenBao(t *testing.T) {
 }
 
 func TestProxyThatRefusesSomeRequestsIsNotBlamedOnToken(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	forward := openBaoProxy(t)
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -47,11 +49,12 @@ func TestProxyThatRefusesSomeRequestsIsNotBlamedOnToken(t *testing.T) {
 }
 
 func TestTokenThatHasRunOutOfUsesIsNamed(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
 	token := runShell(t, "bao token create -field=token -use-limit=1")
 	token.expect(0)
-	t.Setenv("BAO_TOKEN", strings.TrimSpace(token.stdout))
+	setenv(t, "BAO_TOKEN", strings.TrimSpace(token.stdout))
 	runShell(t, "bao policy list") // a denied request counts as a use too
 	for _, command := range []string{"hosts", "status", "init -y"} {
 		got := runOmenLine(t, command)
@@ -60,20 +63,22 @@ func TestTokenThatHasRunOutOfUsesIsNamed(t *testing.T) {
 }
 
 func TestInitNamesRootNamespaceToNamespaceAdministrator(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.Write("sys/policies/acl/admin", map[string]any{"policy": `path "*" { capabilities = ["create", "read", "update", "delete", "list", "patch", "sudo"] }`})
-	t.Setenv("BAO_TOKEN", f.CreateToken("admin"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("admin"))
 	runOmenLine(t, "init -y").expect(3, "a token of the root namespace")
 }
 
 // A token without the policy default cannot run "bao token capabilities", although it has not expired.
 func TestStatusTokenWithoutDefaultPolicy(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	runShell(t, "omen init --policies | sh").expect(0)
 	token := runShell(t, "bao token create -field=token -orphan -period=720h -no-default-policy -policy=omen-status")
 	token.expect(0)
-	t.Setenv("BAO_TOKEN", strings.TrimSpace(token.stdout))
+	setenv(t, "BAO_TOKEN", strings.TrimSpace(token.stdout))
 	runOmenLine(t, "status --renew-token").expect(0)
 
 	denied := runOmenLine(t, "pending")

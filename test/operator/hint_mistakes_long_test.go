@@ -5,7 +5,6 @@
 package operator
 
 import (
-	"os"
 	"testing"
 
 	"funlab.casa/omen/attest"
@@ -28,10 +27,10 @@ func TestApproveExistingHostSuggestsReplace(t *testing.T) {
 
 // Tutorials often create a root with the default lifetime of its mount, which is only 32 days.
 func TestInitWarnsAboutShortLivedCA(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Delete(fleettest.PKIPath + "/root")
 	f.Write(fleettest.PKIPath+"/root/generate/internal", map[string]any{"common_name": "Brief", "key_type": "ec", "ttl": "768h"})
-	command := "init -y --pki " + fleettest.PKIPath + " --address " + os.Getenv("BAO_ADDR")
+	command := "init -y --pki " + fleettest.PKIPath + " --address " + getenv(t, "BAO_ADDR")
 	runOmenLine(t, command).after("no host can renew after that")
 	runOmenLine(t, "ca replace -y").expect(10, "Brief 2")
 	finishRotation(t, 2)

@@ -15,7 +15,8 @@ import (
 // TestHostShowsCertificatesAndBootChanges checks that "omen host" explains which boot measurements
 // changed, and suggests the next command.
 func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.Write(fleettest.AuthPath+"/role/"+fleettest.AuthRole, map[string]any{"secure_boot": "monitor"})
 	web := f.Enrol("web", "nginx", "web.example.test")
 	runOmen(t, "", "host", "web").expect(0, `(?m)^state +active, never logged in$`, `run "omen-agent renew" on the host`)
@@ -39,7 +40,8 @@ func TestHostShowsCertificatesAndBootChanges(t *testing.T) {
 
 // A script that reads only the JSON output must not mistake a failed read for a healthy host.
 func TestHostReportsFailedReadAsFinding(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	document := f.StoreJoinDocument()
 	serial := f.Enrol("web", "nginx", "web.example.test").Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	reportServed(f, "web", document, "nginx", serial)
@@ -56,7 +58,7 @@ func TestHostReportsFailedReadAsFinding(t *testing.T) {
 
 	f.Write("sys/policies/acl/no-policies", map[string]any{"policy": `path "*" { capabilities = ["read", "list"] }
 		path "sys/policies/*" { capabilities = ["deny"] }`})
-	t.Setenv("BAO_TOKEN", f.CreateToken("no-policies"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("no-policies"))
 	if !reportsFailedRead() {
 		t.Error("no finding reports that the token may not read the policies")
 	}

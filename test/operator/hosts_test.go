@@ -3,7 +3,6 @@
 package operator
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -11,7 +10,8 @@ import (
 )
 
 func TestHostsCommand(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	runOmen(t, "", "hosts").expect(0, "no hosts found")
 	web3 := f.Enrol("web3", "nginx", "web3.example.test")
 	f.Enrol("web4", "nginx", "web4.example.test")
@@ -30,17 +30,18 @@ func TestHostsCommand(t *testing.T) {
 	if len(hosts) != 1 || hosts[0].Name != "web3" || hosts[0].Certificates[0].Serial == "" {
 		t.Errorf("%+v", hosts)
 	}
-	t.Setenv("BAO_TOKEN", "s.unknown")
+	setenv(t, "BAO_TOKEN", "s.unknown")
 	runOmen(t, "", "hosts").expect(3, "omen: error: .*HTTP 403")
-	t.Setenv("BAO_ADDR", "https://"+startClosingListener(t))
+	setenv(t, "BAO_ADDR", "https://"+startClosingListener(t))
 	runOmen(t, "", "hosts").expect(4, "omen: error: ")
 }
 
 func TestDebugLogShowsRequestsButNoToken(t *testing.T) {
-	server.NewFleet(t)
+	t.Parallel()
+	newFleet(t)
 	r := runOmen(t, "", "hosts", "--log-level=debug")
 	r.expect(0, `level=DEBUG msg=request method=GET host=\S+ path=/v1/auth/tpm/\S+ status=\d+`)
-	if token := os.Getenv("BAO_TOKEN"); strings.Contains(r.stderr, token) {
+	if token := getenv(t, "BAO_TOKEN"); strings.Contains(r.stderr, token) {
 		t.Errorf("the log has the token %q", token)
 	}
 	if quiet := runOmen(t, "", "hosts"); quiet.stderr != "" {

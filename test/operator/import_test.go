@@ -15,7 +15,8 @@ import (
 // TestImportKeepsAllDNSNames imports an OpenBao that was configured manually, following
 // the v0.1 docs. Applying the resulting fleet file must not remove a name from any host.
 func TestImportKeepsAllDNSNames(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	spire := f.NewHost("spire")
 	f.WritePKIRole(fleettest.PKIPath, "spire.server", []string{"verifier.keylime.example.test", "registrar.keylime.example.test", "localhost", "10.10.2.62", "127.0.0.1"}, nil)
 	f.WritePKIRole(fleettest.ClientsPKIPath, "spire.client", []string{"verifier.keylime.example.test", "tenant.keylime.example.test"}, map[string]any{"server_flag": false, "client_flag": true})
@@ -37,8 +38,8 @@ func TestImportKeepsAllDNSNames(t *testing.T) {
 	got := runOmen(t, "", "import", "-f", "-", "--profile", "postgresql")
 	got.expect(0, `Next, run "omen plan"`)
 	_, hosts, _ := strings.Cut(got.stdout, "\n\n")
-	if want := `server = "` + os.Getenv("BAO_ADDR") + `"
-namespace = "` + os.Getenv("BAO_NAMESPACE") + `"
+	if want := `server = "` + getenv(t, "BAO_ADDR") + `"
+namespace = "` + getenv(t, "BAO_NAMESPACE") + `"
 shared = ["www.example.test"]
 
 [host.db]
@@ -73,7 +74,8 @@ nginx = ["www.example.test", "web2.example.test", "10.0.0.2"]
 // TestImportCSV checks that a CSV list of hosts becomes a fleet file that "omen plan" accepts
 // without edits.
 func TestImportCSV(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	dir := t.TempDir()
 	list := filepath.Join(dir, "servers.csv")

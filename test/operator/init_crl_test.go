@@ -4,7 +4,6 @@ package operator
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -15,11 +14,12 @@ import (
 
 // The site's mount also issues VPN certificates, and the VPN server fetches its CRL.
 func TestInitKeepsRevocationsOfSharedMountPrompt(t *testing.T) {
+	t.Parallel()
 	const mount, config = fleettest.PKIPath, fleettest.PKIPath + "/config/crl"
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.Write(config, map[string]any{"auto_rebuild": false, "auto_rebuild_grace_period": "12h"}) // OpenBao's defaults
 	f.Write(mount+"/roles/vpn", map[string]any{"allow_any_name": true, "key_type": "ec", "ttl": "1h"})
-	command := "init -y --pki " + mount + " --address " + os.Getenv("BAO_ADDR")
+	command := "init -y --pki " + mount + " --address " + getenv(t, "BAO_ADDR")
 	runOmenLine(t, command).expect(0)
 	serial := fmt.Sprint(f.Write(mount+"/issue/vpn", map[string]any{"common_name": "laptop"})["serial_number"])
 	f.Write(mount+"/revoke", map[string]any{"serial_number": serial})

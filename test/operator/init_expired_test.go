@@ -4,7 +4,6 @@ package operator
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +13,8 @@ import (
 
 // The site has imported a new intermediate CA, and has left the expired CA as the default.
 func TestExpiredDefaultIssuerIsDiagnosed(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	for _, mount := range []string{"site_root", "site"} {
 		f.Write("sys/mounts/"+mount, map[string]any{"type": "pki", "config": map[string]any{"max_lease_ttl": "87600h"}})
 	}
@@ -30,7 +30,7 @@ func TestExpiredDefaultIssuerIsDiagnosed(t *testing.T) {
 	expired := fmt.Sprint(f.Read("site/config/issuers")["default"])
 	expiry := time.Now().Add(time.Second)
 	wait.For(t, time.Minute, "the issuer to expire", func() bool { return time.Now().After(expiry) })
-	command := "init -y --pki site --address " + os.Getenv("BAO_ADDR")
+	command := "init -y --pki site --address " + getenv(t, "BAO_ADDR")
 	valid := addIssuer("valid", "43800h")
 	runOmenLine(t, command).expect(1, "expired at", "needs a valid default issuer")
 

@@ -48,7 +48,7 @@ func mountExternalCA(t *testing.T, f *fleettest.Fleet, mount string) string {
 // TestInitFlagsPersistAcrossRuns checks that each flag of "omen init" takes effect on an
 // initialized fleet, and stays in effect if later runs omit it.
 func TestInitFlagsPersistAcrossRuns(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	vendor := writeTempFile(t, f.Read(fleettest.AuthPath + "/config")["virtual_roots"])
 	for _, path := range []string{"auth/tpm", "mounts/" + fleettest.PKIPath, "mounts/" + fleettest.ClientsPKIPath} {
@@ -61,12 +61,12 @@ func TestInitFlagsPersistAcrossRuns(t *testing.T) {
 			// This fails if changes are pending, because the prompt cannot be answered.
 			runOmenLine(t, command).expect(0)
 		}
-		bao := openbao.Open(t.Context())
+		bao := connect(t).FindMounts()
 		got := bao.Fleet()
 		must.OK(t, bao.Err())
 		return got
 	}
-	if first := rerunInit("--address " + os.Getenv("BAO_ADDR")); first.KeylimeClients != nil {
+	if first := rerunInit("--address " + getenv(t, "BAO_ADDR")); first.KeylimeClients != nil {
 		t.Fatal("there is a CA for Keylime already")
 	}
 	if got := rerunInit("--keylime"); got.KeylimeClients == nil || got.KeylimeClients.Root == "" {
@@ -112,7 +112,7 @@ func TestHintsForUninitializedOpenBao(t *testing.T) {
 	if token == nil {
 		t.Fatal(initResult.stderr)
 	}
-	t.Setenv("BAO_TOKEN", token[1])
+	setenv(t, "BAO_TOKEN", token[1])
 	for i, share := range shares { // each command must suggest unsealing
 		runOmenLine(t, []string{"init", "hosts", "init"}[i]).runHint("bao operator unseal", "unseal", "unseal "+share[1]).expect(0)
 	}
@@ -145,6 +145,6 @@ func startUninitializedOpenBao(t *testing.T) {
 		}
 	}
 	for name, value := range map[string]string{"BAO_ADDR": "https://" + address, "BAO_CACERT": writeTempFile(t, string(ca.PEM())), "BAO_TOKEN": "none"} {
-		t.Setenv(name, value)
+		setenv(t, name, value)
 	}
 }

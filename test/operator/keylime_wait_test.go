@@ -11,12 +11,14 @@ import (
 )
 
 func TestWaitSkipsHostThatNeedsCommand(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	f.reportNode(keylimestate.Failing, keylimestate.Findings{})
 	f.omen("apply -y --wait 1h --without tenant").expect(10, "omen enable node", "did not wait for node, because no wait can help")
 }
 
 func TestWaitIgnoresPollFromBeforeVisit(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	f.reportNode(keylimestate.Attested, keylimestate.Findings{})
 	f.omen("apply -y").expect(0, "node +attested by Keylime")

@@ -60,10 +60,10 @@ func runOmen(t *testing.T, input string, args ...string) *result {
 // startOmen starts omen, so that commands which only read can run together.
 func startOmen(t *testing.T, input string, args ...string) (wait func() *result) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), omenBinary, args...)
+	cmd := newCommand(t, omenBinary, args...)
 	var out, errs bytes.Buffer
 	// The tests name their CA. Parsing the system's roots would take a fifth of a command's CPU time.
-	cmd.Env = append(os.Environ(), "SSL_CERT_FILE="+os.DevNull, "SSL_CERT_DIR="+filepath.Join(filepath.Dir(omenBinary), "no-roots"))
+	cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+os.DevNull, "SSL_CERT_DIR="+filepath.Join(filepath.Dir(omenBinary), "no-roots"))
 	cmd.Stdin = strings.NewReader(input)
 	cmd.Stdout = &out
 	cmd.Stderr = &errs

@@ -35,15 +35,16 @@ const webSignPath = fleettest.PKIPath + "/sign/web.nginx"
 // newOnCallFleet returns a fleet that has the policies of "omen init --policies" and one host.
 func newOnCallFleet(t *testing.T) (*fleettest.Fleet, *fleettest.Host) {
 	t.Helper()
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	storePolicies(t, f)
 	return f, f.Enrol("web", "nginx", "web.example.test")
 }
 
 func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
+	t.Parallel()
 	f, _ := newOnCallFleet(t)
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-on-call"))
 	for name, disabled := range map[string]bool{"administrator": false, "former-administrator": true} {
 		id := f.Write("identity/entity", map[string]any{"name": name, "disabled": disabled})["id"]
 		for _, change := range []openbao.Change{
@@ -52,7 +53,7 @@ func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
 			openbao.Write("identity/lookup/entity", openbao.Fields{"name": name}),
 			openbao.Write("identity/lookup/entity", openbao.Fields{"alias_name": name, "alias_mount_accessor": f.Read("sys/" + fleettest.AuthPath)["accessor"]}),
 		} {
-			bao := openbao.Connect(t.Context())
+			bao := connect(t)
 			bao.Apply(change)
 			if !openbao.IsDenied(bao.Err()) {
 				t.Errorf("%s: %v", change, bao.Err())
@@ -62,11 +63,12 @@ func TestOnCallPolicyCannotChangeIdentities(t *testing.T) {
 }
 
 func TestOnCallQuarantineWarnsAboutTokens(t *testing.T) {
+	t.Parallel()
 	f, web := newOnCallFleet(t)
 	f.Enrol("new", "nginx", "new.example.test")
 	serial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	token := web.Login()
-	t.Setenv("BAO_TOKEN", onCallTokenWithoutPolicyAccess(f))
+	setenv(t, "BAO_TOKEN", onCallTokenWithoutPolicyAccess(f))
 
 	runOmen(t, "", "quarantine", "web", "-y").expect(0, "^done\n  block logins by web\nnote: tokens that web already has remain valid for up to 15 minutes",
 		"cannot tell which secrets web may have copied")
@@ -84,17 +86,18 @@ func TestOnCallQuarantineWarnsAboutTokens(t *testing.T) {
 }
 
 func TestFailedEnableKeepsQuarantine(t *testing.T) {
+	t.Parallel()
 	f, web := newOnCallFleet(t)
 	db := f.Enrol("db", "nginx", "db.example.test")
 	web.Login()
 	runOmen(t, "", "quarantine", "web", "db", "-y").expect(0, "block the tokens that web already has")
 
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-on-call"))
 	runOmen(t, "", "enable", "web", "db", "-y").expect(3, "not done: allow logins by web", "  done: allow logins by db", "hint: log in with the policy omen-operator")
 	runOmen(t, "", "hosts", "--problems").expect(10, "web +The host is quarantined")
 	db.Login()
 
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-operator"))
 	f.ShareEntity(db, "ada")
 	f.Write("identity/entity/id/"+f.EntityID(db), map[string]any{"disabled": true})
 	runOmen(t, "", "enable", "web", "db", "-y").expect(1, "  done: allow logins by web", "not done: allow logins by db", "db shares the disabled identity")
@@ -102,11 +105,12 @@ func TestFailedEnableKeepsQuarantine(t *testing.T) {
 }
 
 func TestReleasedOnCallPolicyStillWorks(t *testing.T) {
+	t.Parallel()
 	f, web := newOnCallFleet(t)
 	f.Write("sys/policies/acl/omen-on-call", map[string]any{"policy": releasedOnCallPolicy})
 	web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	token := web.Login()
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-on-call"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-on-call"))
 	for _, args := range [][]string{{"hosts"}, {"hosts", "--problems"}, {"host", "web"}, {"pending"}} {
 		runOmen(t, "", args...).expect(0)
 	}

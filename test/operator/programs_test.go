@@ -88,6 +88,7 @@ func (f *keylimeFleet) answerNode(answer keylimestate.Programs) {
 }
 
 func TestCommandsFollowAttestProgramsUntilItIsRemoved(t *testing.T) {
+	t.Parallel()
 	f := newAptFleet(t)
 	runOmenLine(t, "hosts").expect(0, `KEYLIME\s+PROGRAMS`, `attested \(identity only\)\s+not checked`)
 	f.applyLines(programsLine).expect(0, "grant permission to read the hosts' package lists", `from signed packages and from policy "omen-local"`)
@@ -121,6 +122,7 @@ func TestCommandsFollowAttestProgramsUntilItIsRemoved(t *testing.T) {
 }
 
 func TestHostMayUseOnlyItsOwnPackageList(t *testing.T) {
+	t.Parallel()
 	f := newAptFleet(t)
 	web := f.NewHost("web")
 	webTable := fmt.Sprintf("[host.web]\ntpm = %q\nagent = 'web.example.test'\nattest = true\nrequire_attestation = '1s'\n", web.ID)

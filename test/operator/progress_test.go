@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"fmt"
 	"net/http"
-	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -19,7 +17,8 @@ import (
 
 // The proxy holds back the PKI role of one of two hosts, until the terminal shows the other host as read.
 func TestLongReadShowsProgressOnTerminal(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	var hosts string
 	for _, name := range []string{"fast", "slow"} {
@@ -41,8 +40,8 @@ func TestLongReadShowsProgressOnTerminal(t *testing.T) {
 		}))
 		screen, terminal := openTerminal(t)
 		var stdout, onScreen bytes.Buffer
-		omen := exec.CommandContext(t.Context(), omenBinary, command, "--file", file, "--output", "json")
-		omen.Env = append(os.Environ(), "BAO_ADDR="+front.URL, "BAO_CACERT="+front.CAFile)
+		omen := newCommand(t, omenBinary, command, "--file", file, "--output", "json")
+		omen.Env = append(omen.Env, "BAO_ADDR="+front.URL, "BAO_CACERT="+front.CAFile)
 		omen.Stdout = &stdout
 		omen.Stderr = terminal
 		started := time.Now()

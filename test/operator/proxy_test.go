@@ -15,8 +15,8 @@ import (
 // openBaoProxy returns a handler that forwards requests to the server at $BAO_ADDR.
 func openBaoProxy(t *testing.T) http.Handler {
 	t.Helper()
-	caPEM := must.Get(os.ReadFile(os.Getenv("BAO_CACERT")))(t)
-	return must.Get(proxy.Forward(os.Getenv("BAO_ADDR"), caPEM))(t)
+	caPEM := must.Get(os.ReadFile(getenv(t, "BAO_CACERT")))(t)
+	return must.Get(proxy.Forward(getenv(t, "BAO_ADDR"), caPEM))(t)
 }
 
 // runThroughProxy runs a shell command whose BAO_ADDR points to handler, served over TLS with a

@@ -13,13 +13,14 @@ import (
 // TestQuarantineContinuesAfterErrors checks that "omen quarantine" blocks every host that it can,
 // and then reports the steps that failed.
 func TestQuarantineContinuesAfterErrors(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	web := f.Enrol("web", "nginx", "web.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
 	serial := web.Renew(fleettest.PKIPath, "web.nginx", "web.example.test")
 	const all = ` { capabilities = ["create", "read", "update", "list"] } `
 	f.Write("sys/policies/acl/night", map[string]any{"policy": `path "auth/tpm/*"` + all + `path "pki_int/*"` + all})
-	t.Setenv("BAO_TOKEN", f.CreateToken("night"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("night"))
 	runOmen(t, "", "quarantine", "web", "--revoke", "-y").expect(3,
 		"  done: block logins by web", "not done: block the tokens that web already has", "identity/lookup/entity", "revoked: .*"+serial)
 	runOmen(t, "", "quarantine", "bd", "db", "-y").expect(1, "  done: block logins by db", "host bd does not exist")
@@ -31,7 +32,8 @@ func TestQuarantineContinuesAfterErrors(t *testing.T) {
 }
 
 func TestCommandsAcceptHostPatterns(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	web1 := f.Enrol("web1", "nginx", "www.example.test")
 	web2 := f.Enrol("web2", "nginx", "www.example.test")
 	db := f.Enrol("db", "nginx", "db.example.test")
@@ -49,7 +51,8 @@ func TestCommandsAcceptHostPatterns(t *testing.T) {
 }
 
 func TestRemoveRevokesOnlyOnRequest(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	serials := map[string]string{}
 	for _, name := range []string{"web", "db", "mail"} {
 		serials[name] = f.Enrol(name, "nginx", name+".example.test").Renew(fleettest.PKIPath, name+".nginx", name+".example.test")

@@ -21,7 +21,8 @@ func reportServed(f *fleettest.Fleet, host, document, name, serial string) {
 }
 
 func TestReportedSerialMustBelongToHost(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	document := f.StoreJoinDocument()
 	a := f.Enrol("a", "nginx", "a.test", "old.test", "www.test")
 	b := f.Enrol("b", "nginx", "b.test", "www.test")
@@ -43,7 +44,8 @@ func TestReportedSerialMustBelongToHost(t *testing.T) {
 }
 
 func TestForgedReportCannotHideDrift(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	document := f.StoreJoinDocument()
 	a := f.NewHost("a")
 	b := f.NewHost("b")
@@ -59,10 +61,11 @@ func TestForgedReportCannotHideDrift(t *testing.T) {
 }
 
 func TestReportRejectsInvalidTimeZone(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.Enrol("a", "nginx", "a.test")
 	for _, since := range []string{"2026-01-01T00:00:00+24:00", "2026-01-01T00:00:00-23:60"} {
-		bao := openbao.Open(t.Context())
+		bao := connect(t).FindMounts()
 		alarm := map[string]any{"kind": "clock", "level": "critical", "since": since}
 		bao.Apply(openbao.Write(report.Path(fleettest.AuthPath, "a"), openbao.Fields{"version": "v0.3.0", "alarms": []any{alarm}}))
 		if want := fmt.Sprintf("HTTP %d: report has an unknown field, or a field of the wrong type", http.StatusBadRequest); !strings.Contains(fmt.Sprint(bao.Err()), want) {

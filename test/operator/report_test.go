@@ -15,7 +15,7 @@ import (
 // TestCommandsShowHostReports checks that a host can write its own report with the policy from
 // "omen apply", and that "omen hosts", plan and apply use the report.
 func TestCommandsShowHostReports(t *testing.T) {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	hostReport := report.Report{Version: "v0.3.0", Document: f.StoreJoinDocument()}
 	web := f.NewHost("web")
 	old := f.Enrol("old", "nginx", "old.test")
@@ -63,6 +63,6 @@ func TestCommandsShowHostReports(t *testing.T) {
 	sendReport(second, report.Served)
 	runOmen(t, "", "plan", "-f", file).expect(0, "^nothing to do", "! old  the host is quarantined")
 	runOmen(t, "", "hosts", "--problems", "web").expect(0, "^$")
-	t.Setenv("BAO_ADDR", "https://"+startClosingListener(t))
+	setenv(t, "BAO_ADDR", "https://"+startClosingListener(t))
 	runOmen(t, "", "hosts", "--problems").expect(4, "omen: error: ")
 }

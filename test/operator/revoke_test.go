@@ -21,7 +21,7 @@ type revokeFleet struct {
 }
 
 func newRevokeFleet(t *testing.T) *revokeFleet {
-	f := server.NewFleet(t)
+	f := newFleet(t)
 	return &revokeFleet{Fleet: f, t: t, document: f.StoreJoinDocument()}
 }
 
@@ -83,6 +83,7 @@ func (f *revokeFleet) quarantine(hosts string, want wantedLists) {
 }
 
 func TestRevokeReportsCertificateThatIsOnNoCRL(t *testing.T) {
+	t.Parallel()
 	for path, fields := range map[string]map[string]any{
 		"config/crl":     {"disable": true},
 		"issuer/default": {"usage": "read-only,issuing-certificates"},
@@ -97,6 +98,7 @@ func TestRevokeReportsCertificateThatIsOnNoCRL(t *testing.T) {
 }
 
 func TestRevokeUsesRoleWithDNSNameOnlyIfHostMayUseIt(t *testing.T) {
+	t.Parallel()
 	const role = "lost.example.test"
 	f := newRevokeFleet(t)
 	own := f.install(f.Enrol("lost", "nginx"), "lost.test")
@@ -111,6 +113,7 @@ func TestRevokeUsesRoleWithDNSNameOnlyIfHostMayUseIt(t *testing.T) {
 }
 
 func TestRevokeAfterNameMovedAway(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	lost, next := f.Enrol("lost", "nginx"), f.Enrol("next", "nginx")
 	f.install(next, "next.test")
@@ -129,6 +132,7 @@ func TestRevokeAfterNameMovedAway(t *testing.T) {
 }
 
 func TestRevokeSparesCertificateThatAnotherHostReports(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	inUse := f.install(f.Enrol("web1", "nginx"), "www.test")
 	f.setNames("web1", "web1.test")
@@ -141,6 +145,7 @@ func TestRevokeSparesCertificateThatAnotherHostReports(t *testing.T) {
 
 // A quarantined host cannot renew, so the section must not depend on that.
 func TestNamedSectionRevokesSharedCertificate(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	f.install(f.Enrol("web3", "nginx"), "www.test")
 	stolen := f.install(f.Enrol("web4", "nginx"), "www.test")
@@ -154,6 +159,7 @@ func TestNamedSectionRevokesSharedCertificate(t *testing.T) {
 }
 
 func TestRevokeListsPrunedCertificates(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	web := f.Enrol("web", "nginx")
 	f.WritePKIRole(fleettest.ClientsPKIPath, "web.client", []string{"web.test"}, map[string]any{"client_flag": true, "server_flag": false})
@@ -176,6 +182,7 @@ func TestRevokeListsPrunedCertificates(t *testing.T) {
 }
 
 func TestRevokeIgnoresEmailAndLoopbackNames(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	f.install(f.Enrol("db", "nginx"), "db.test", "localhost", "127.0.0.1", "::1")
 	web := f.Enrol("web", "nginx")
@@ -186,6 +193,7 @@ func TestRevokeIgnoresEmailAndLoopbackNames(t *testing.T) {
 }
 
 func TestFalseReportNeitherRevokesNorBlocksRemoval(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	other := f.install(f.Enrol("db", "nginx"), "db.test")
 	ca := f.Write(fleettest.PKIPath+"/root/rotate/internal", map[string]any{"common_name": "Root", "key_type": "ec"})
@@ -204,6 +212,7 @@ func TestFalseReportNeitherRevokesNorBlocksRemoval(t *testing.T) {
 }
 
 func TestRemoveFinishesAfterLastRoleWasPruned(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	held := f.install(f.Enrol("web", "nginx"), "web.test")
 	f.Delete(fleettest.PKIPath + "/roles/web.nginx")
@@ -215,6 +224,7 @@ func TestRemoveFinishesAfterLastRoleWasPruned(t *testing.T) {
 }
 
 func TestUnexplainedCertificatesAreShortenedOnlyInText(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	own := f.install(f.Enrol("web", "nginx"), "*.example.test")
 	var printers []string
@@ -232,6 +242,7 @@ func TestUnexplainedCertificatesAreShortenedOnlyInText(t *testing.T) {
 }
 
 func TestRevokeInEarlierMount(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	storePolicies(t, f.Fleet)
 	f.MountPKI("pki_old")
@@ -254,19 +265,20 @@ func TestRevokeInEarlierMount(t *testing.T) {
 
 	// The staff policies cover only the current mounts.
 	f.Write("sys/policies/acl/released", map[string]any{"policy": releasedOnCallPolicy})
-	t.Setenv("BAO_TOKEN", f.CreateToken("released"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("released"))
 	runOmenLine(t, "quarantine db --revoke -y").expect(10, "cannot find.*"+serials["db"], "not checked: whether db may use further")
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-operator"))
 	runOmenLine(t, "remove db --revoke -y").expect(10, "any certificate from pki_old", serials["db"]+" in pki_old", "(?m)^done$")
 }
 
 func TestRemoveWithRestrictedToken(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	storePolicies(t, f.Fleet)
 	held := f.install(f.Enrol("web", "nginx"), "web.test")
 	f.WriteSiteRole(fleettest.PKIPath, "web.nginx", "web.test")
 	f.Write("sys/policies/acl/omen-host-web", map[string]any{"policy": `path "ssh/sign/web" { capabilities = ["update"] }`})
-	t.Setenv("BAO_TOKEN", f.CreateToken("omen-operator", "restricted"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("omen-operator", "restricted"))
 	removeWithout := func(path string) *result {
 		f.Write("sys/policies/acl/restricted", map[string]any{"policy": `path "` + path + `" { capabilities = ["deny"] }`})
 		return runOmenLine(t, "remove web --revoke -y")

@@ -14,7 +14,8 @@ import (
 // TestSecretFollowsRenamedHost follows the hints that set up the KV mount, store a host's secret,
 // and copy the secret when the host is renamed.
 func TestSecretFollowsRenamedHost(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	host := f.NewHost("web")
 	file := func(name, extra string) string {
@@ -62,7 +63,8 @@ func TestSecretFollowsRenamedHost(t *testing.T) {
 
 // A new value at the host's own path would hide the shared secret from then on.
 func TestHintNamesDeletedVersionOfSharedSecret(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	file := writeFleetFile(t, fmt.Sprintf("[host.web]\ntpm = %q\nsecrets = [\"app\"]\n", f.NewHost("web").ID))
 	runShell(t, "bao secrets enable -path=kv kv-v2").expect(0)

@@ -15,6 +15,7 @@ import (
 // TestDocumentedSinkRoleKeepsHostRole checks that the documented commands for a token sink add a
 // role to the host without removing the role that "omen init" created.
 func TestDocumentedSinkRoleKeepsHostRole(t *testing.T) {
+	t.Parallel()
 	text := must.Get(mdtest.ReadPage("../../docs/secrets.md#give-bao-agent-or-a-script-an-openbao-token"))(t)
 	script := "set -e\n"
 	for _, block := range mdtest.ParseBlocks(string(text)) {

@@ -17,6 +17,7 @@ func (f *revokeFleet) issueFromSiteRole(mount, role, name, keyType string) strin
 }
 
 func TestRevocationSparesOnlyWhatHostCouldNotGet(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	f.MountPKI("pki_lab")
 	held := f.install(f.Enrol("web", "nginx"), "web.test")
@@ -38,6 +39,7 @@ func TestRevocationSparesOnlyWhatHostCouldNotGet(t *testing.T) {
 }
 
 func TestApplyNeitherGrantsNorDeletesSiteRole(t *testing.T) {
+	t.Parallel()
 	f := newRevokeFleet(t)
 	entry := fmt.Sprintf("[host.web]\ntpm = %q\nssh = false\nnginx = 'web.test'\n", f.NewHost("web").ID)
 	apply := func(flags, lines string) *result {

@@ -14,8 +14,9 @@ import (
 )
 
 func TestInitFitsScreenAndEndsWithUsableSample(t *testing.T) {
-	server.NewFleet(t).Delete("sys/mounts/" + fleettest.PKIPath)
-	got := runOmenLogged(t, "init --yes --domain site.test --address "+os.Getenv("BAO_ADDR"))
+	t.Parallel()
+	newFleet(t).Delete("sys/mounts/" + fleettest.PKIPath)
+	got := runOmenLogged(t, "init --yes --domain site.test --address "+getenv(t, "BAO_ADDR"))
 	got.expect(0)
 	isStep := func(line string) bool { return strings.HasPrefix(line, "  ") }
 	lines := slices.DeleteFunc(strings.Split(got.stderr+got.stdout, "\n"), isStep)
@@ -31,6 +32,7 @@ func TestInitFitsScreenAndEndsWithUsableSample(t *testing.T) {
 }
 
 func TestPlanHintRepairsMistypedDomain(t *testing.T) {
+	t.Parallel()
 	newInitializedFleet(t, "--domain exmaple.test --domain other.test")
 	plan := "plan -f " + writeFleetFile(t, "[host.web]\nnginx = [\"web.example.test\", \"a.b.other.test\", \"192.0.2.1\"]\n")
 	runOmenLogged(t, plan).runHint("omen init").expect(0, "valid for only (example.test, other.test|other.test, example.test), localhost")
@@ -38,8 +40,9 @@ func TestPlanHintRepairsMistypedDomain(t *testing.T) {
 }
 
 func TestRotationKeepsOtherClientWorking(t *testing.T) {
+	t.Parallel()
 	f := newInitializedFleet(t, "")
-	t.Setenv("DIR", t.TempDir())
+	setenv(t, "DIR", t.TempDir())
 	oldIssuer := f.Read("pki_int/config/issuers")["default"]
 	f.Write("pki_int/roles/lab", map[string]any{"allow_any_name": true, "key_type": "ec", "no_store": true, "ttl": "1h", "issuer_ref": oldIssuer})
 	runShell(t, "omen ca --pem >$DIR/root.pem").expect(0)
@@ -58,7 +61,8 @@ openssl verify -show_chain -CAfile $DIR/root.pem -untrusted $DIR/chain.pem $DIR/
 }
 
 func TestRemoveKeepsRoleNamedAfterDNSName(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.Enrol("web", "nginx", "web.example.test")
 	for _, role := range []string{"web.example.test", "web.granted.test"} {
 		f.WritePKIRole(fleettest.PKIPath, role, []string{role}, nil)
@@ -72,6 +76,7 @@ func TestRemoveKeepsRoleNamedAfterDNSName(t *testing.T) {
 }
 
 func TestRotationKeepsRootOfIntermediateWithSameName(t *testing.T) {
+	t.Parallel()
 	f := newInitializedFleet(t, "")
 	f.Write("sys/mounts/pki_vpn", map[string]any{"type": "pki"})
 	request := f.Write("pki_vpn/intermediate/generate/internal", map[string]any{"common_name": "Omen Intermediate CA", "key_type": "ec"})

@@ -12,7 +12,8 @@ import (
 
 // A Keylime agent's certificate has IP addresses, which OpenBao's certificate list omits.
 func TestStatusNeedsFourRequestsForHostWithKeylime(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	digest := f.StoreJoinDocument()
 	tables := fmt.Sprintf("[host.keylime]\ntpm = %q\naddress = %[2]q\nverifier = %[2]q\nregistrar = %[2]q\ntenant = %[2]q\n", f.NewHost("keylime").ID, "keylime.example.test")
 	var hosts []*fleettest.Host

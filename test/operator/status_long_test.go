@@ -25,7 +25,7 @@ func TestStatusReportsStoppedMember(t *testing.T) {
 	admin, err := leader.AdminClient()
 	must.OK(t, err)
 	for name, value := range map[string]string{"BAO_ADDR": leader.Address, "BAO_CACERT": c.CAFile, "BAO_TOKEN": admin.Token()} {
-		t.Setenv(name, value)
+		setenv(t, name, value)
 	}
 	waitForOutput(t, "omen init --yes --address "+leader.Address, "OpenBao is ready")
 	runOmenLogged(t, "status").expect(0, "(?m)^note: The plugin binary's checksum was checked on this machine only")

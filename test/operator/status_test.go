@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/operator/health"
-	"funlab.casa/omen/internal/operator/openbao"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/shared/joindoc"
 	"funlab.casa/omen/internal/shared/report"
@@ -21,7 +20,8 @@ import (
 // covers the faults that stop a renewal.
 
 func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	document := f.StoreJoinDocument()
 	for _, name := range []string{"old", "plain", "secrets"} {
 		serial := f.Enrol(name, "nginx", name+".test").Renew(fleettest.PKIPath, name+".nginx", name+".test")
@@ -42,7 +42,7 @@ func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 		39 * time.Hour:    "plain secrets",
 		41 * time.Hour:    "old plain secrets",
 	} {
-		state, err := snapshot.Read(openbao.Open(t.Context()), nil)
+		state, err := snapshot.Read(connect(t).FindMounts(), nil)
 		must.OK(t, err)
 		state.Time = state.Time.Add(silence)
 		result := health.Assess(state, nil)
@@ -59,7 +59,8 @@ func TestStatusReportsThreeMissedCheckIns(t *testing.T) {
 }
 
 func TestStatusReportsUncheckedHosts(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	digest := f.StoreJoinDocument()
 	storePolicies(t, f)
 	runOmen(t, "", "status").expect(0, "OpenBao is healthy")
@@ -72,11 +73,11 @@ func TestStatusReportsUncheckedHosts(t *testing.T) {
 	runOmen(t, "", "hosts", "--problems").expect(0, "^$")
 
 	t.Run("token with too few permissions", func(t *testing.T) {
-		t.Setenv("BAO_TOKEN", onCallTokenWithoutPolicyAccess(f))
+		setenv(t, "BAO_TOKEN", onCallTokenWithoutPolicyAccess(f))
 		got := runOmen(t, "", "status")
 		got.expect(10, "not checked +This token may not read the policies")
 		got.runHint("omen init --policies").expect(0, "sys/policies/acl/omen-status")
-		t.Setenv("BAO_TOKEN", f.CreateToken("omen-status"))
+		setenv(t, "BAO_TOKEN", f.CreateToken("omen-status"))
 		if got := runOmen(t, "", "status"); strings.Contains(got.stdout, "This token may not read") {
 			t.Errorf("the policy omen-status is not enough:\n%s", got.stdout)
 		}
@@ -93,12 +94,13 @@ func TestStatusReportsUncheckedHosts(t *testing.T) {
 	f.Write(fleettest.AuthPath+"/fleet", map[string]any{"revision": f.Read(fleettest.AuthPath + "/fleet")["revision"], "join_document": joindoc.Digest(text)})
 	runOmen(t, "", "status").expect(10, "not checked +This machine cannot reach the published address "+closed, "omen init --address")
 
-	t.Setenv("BAO_ADDR", closed)
+	setenv(t, "BAO_ADDR", closed)
 	runOmen(t, "", "status").expect(4, "the address in BAO_ADDR")
 }
 
 func TestStatusFindsHostWithoutRecord(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	f.Enrol("web", "nginx", "web.test")
 	f.Delete(fleettest.AuthPath + "/host/web")

@@ -3,7 +3,6 @@
 package operator
 
 import (
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -12,10 +11,11 @@ import (
 
 // TestFullDiskFailsCommandsButNotTheRollout checks that a lost output is reported only after all hosts are changed.
 func TestFullDiskFailsCommandsButNotTheRollout(t *testing.T) {
-	server.NewFleet(t).StoreJoinDocument()
+	t.Parallel()
+	newFleet(t).StoreJoinDocument()
 	file := writeFleetFile(t, numberedHostTable(1, "")+numberedHostTable(2, ""))
 	for _, args := range [][]string{{"init", "--policies"}, {"plan", "--commands", "-f", file}, {"apply", "-y", "-f", file}} {
-		cmd := exec.CommandContext(t.Context(), omenBinary, args...)
+		cmd := newCommand(t, omenBinary, args...)
 		var stderr strings.Builder
 		cmd.Stdout, cmd.Stderr = outputtest.FullDisk(t), &stderr
 		err := cmd.Run()

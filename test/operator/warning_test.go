@@ -9,6 +9,7 @@ import (
 )
 
 func TestNewRootIsNeverAdvisedOrSilent(t *testing.T) {
+	t.Parallel()
 	const warning = "gives the existing fleet a new root CA"
 	f := newInitializedFleet(t, "")
 	f.Enrol("web", "nginx", "web.test")
@@ -25,21 +26,24 @@ func TestNewRootIsNeverAdvisedOrSilent(t *testing.T) {
 }
 
 func TestEnableSaysWhenHostWasBlocked(t *testing.T) {
-	server.NewFleet(t).Enrol("web", "nginx", "web.test")
+	t.Parallel()
+	newFleet(t).Enrol("web", "nginx", "web.test")
 	runOmenLine(t, "quarantine web -y").expect(0)
 	runShell(t, "omen enable web").after("web was quarantined at 2").after("[y/N]")
 }
 
 func TestInitNamesWhatOpenBaoLacks(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	runShell(t, "BAO_ADDR=http://127.0.0.1:1 omen init -y").after("needs a listener with TLS")
 
 	f.Write("sys/policies/acl/admin", map[string]any{"policy": `path "sys/mounts/*" { capabilities = ["read"] }`})
-	t.Setenv("BAO_TOKEN", f.CreateToken("admin"))
+	setenv(t, "BAO_TOKEN", f.CreateToken("admin"))
 	runOmenLine(t, "init -y").expect(3, "needs the root token")
 }
 
 func TestEnableWarnsAboutConditionThatIsNotInForce(t *testing.T) {
+	t.Parallel()
 	f := newKeylimeFleet(t)
 	web := f.NewHost("web")
 	enable := func(value string) *result {

@@ -13,7 +13,8 @@ import (
 const appsWildcard = "*.apps.example.test"
 
 func TestWildcardRoleSignsNoNeighbour(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	f.StoreJoinDocument()
 	file := writeFleetFile(t, numberedHostTable(3, fmt.Sprintf(", %q", appsWildcard)))
 	runOmen(t, "", "apply", "-f", file, "-y").expect(0)
@@ -39,7 +40,8 @@ func TestWildcardRoleSignsNoNeighbour(t *testing.T) {
 }
 
 func TestRevocationFindsWildcardCertificates(t *testing.T) {
-	f := server.NewFleet(t)
+	t.Parallel()
+	f := newFleet(t)
 	web := f.Enrol("web", "nginx", appsWildcard)
 	f.Patch(fleettest.PKIPath+"/roles/web.nginx", map[string]any{"allow_wildcard_certificates": true})
 	serial := web.Renew(fleettest.PKIPath, "web.nginx", appsWildcard)

@@ -13,8 +13,18 @@ import (
 )
 
 // test/quickstart has a longer sequence, under systemd.
-func TestRandomEditsWithFailures(t *testing.T) {
+func TestRandomEditsWithFailures(t *testing.T) { runRandomEdits(t, 0) }
+
+func TestRandomEditsWithMoreFailures(t *testing.T) { runRandomEdits(t, 1) }
+
+// runRandomEdits runs one half of the steps.
+func runRandomEdits(t *testing.T, half int) {
 	testenv.Require(t, testenv.Program("nginx"), testenv.Program("openssl"), testenv.Program("curl"))
+	if !testnet.EnterOwnSandbox(t) {
+		return
+	}
+	steps := randomedits.ShortSequence()
+	steps = steps[half*len(steps)/2 : (half+1)*len(steps)/2]
 	f := startTestEnv(t).newFixture(t)
 	f.initialize()
 	h := f.newBareHost()
@@ -35,5 +45,5 @@ func TestRandomEditsWithFailures(t *testing.T) {
 		Domain:    testnet.Domain,
 		Server:    testnet.BaoAddress,
 		Namespace: f.namespace,
-	}, 1, randomedits.ShortSequence())
+	}, 1, steps)
 }

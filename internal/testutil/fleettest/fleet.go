@@ -30,7 +30,9 @@ const (
 // A Fleet is an OpenBao namespace with the auth method and two CAs. Its methods fail the test
 // instead of returning errors.
 type Fleet struct {
-	Namespace  string
+	Namespace string
+	Variables map[string]string // make bao and omen act as an operator in the namespace
+
 	t          testing.TB
 	server     *Server
 	client     *api.Client // logged in as the administrator
@@ -38,9 +40,18 @@ type Fleet struct {
 	authClient *attacker.HTTP
 }
 
-// NewFleet creates a fleet without hosts. It also sets the BAO_* environment variables for the
-// test, so that bao and omen act as an operator in the fleet's namespace.
+// NewFleet is like [Server.NewParallelFleet], and also sets the fleet's variables in the test's process.
 func (s *Server) NewFleet(t testing.TB) *Fleet {
+	t.Helper()
+	f := s.NewParallelFleet(t)
+	for name, value := range f.Variables {
+		t.Setenv(name, value)
+	}
+	return f
+}
+
+// NewParallelFleet creates a fleet without hosts.
+func (s *Server) NewParallelFleet(t testing.TB) *Fleet {
 	t.Helper()
 	testenv.Require(t, baotest.OpenBao())
 	node := s.cluster.Nodes[0]
@@ -49,11 +60,7 @@ func (s *Server) NewFleet(t testing.TB) *Fleet {
 	f := &Fleet{Namespace: namespaceFor(t.Name()), t: t, server: s, client: client}
 	f.Write("sys/namespaces/"+f.Namespace, nil)
 	client.SetNamespace(f.Namespace)
-	for name, value := range map[string]string{
-		"BAO_ADDR": node.Address, "BAO_CACERT": s.cluster.CAFile, "BAO_NAMESPACE": f.Namespace, "BAO_TOKEN": client.Token(),
-	} {
-		t.(interface{ Setenv(key, value string) }).Setenv(name, value)
-	}
+	f.Variables = map[string]string{"BAO_ADDR": node.Address, "BAO_CACERT": s.cluster.CAFile, "BAO_NAMESPACE": f.Namespace, "BAO_TOKEN": client.Token()}
 	f.audience, err = attest.Audience(node.Address, f.Namespace, AuthPath)
 	must.OK(t, err)
 	ca, err := os.ReadFile(s.cluster.CAFile)

@@ -74,6 +74,23 @@ func Main(run func() int) {
 	os.Exit(code)
 }
 
+// EnterOwnSandbox runs the calling test again in a new sandbox, so that it can use the network's fixed addresses in
+// parallel with other tests. It returns true in that sandbox. Outside, it waits for the result, and returns false.
+func EnterOwnSandbox(t *testing.T) bool {
+	t.Helper()
+	const testEnv = "OMEN_TESTNET_TEST"
+	if os.Getenv(testEnv) == t.Name() {
+		return true
+	}
+	t.Parallel()
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
+	cmd.Env = append(os.Environ(), stageEnv+"=", testEnv+"="+t.Name())
+	if output, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(output), "--- PASS: "+t.Name()) {
+		t.Fatalf("in its sandbox: %v\n%s", err, output)
+	}
+	return false
+}
+
 func exitStatus(code int, err error) int {
 	if err == nil {
 		return code
