@@ -12,7 +12,8 @@ import (
 
 // AllowDiversions waits until the verifier allows the newly diverted programs under their new paths. dpkg calls
 // it after each of its runs. apt unpacks packages in one run and configures them in another, so a diversion
-// from a preinst script is allowed before any postinst script or trigger runs the program.
+// from a preinst script is allowed before any postinst script or trigger runs the program. A copy of a package's
+// program counts as a diversion.
 //
 // It asks only once for each diversion, so that an outage delays apt only once. After an error, [Loop] sends them.
 func (g *Gate) AllowDiversions(ctx context.Context) error {

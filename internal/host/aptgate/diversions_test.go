@@ -3,6 +3,7 @@
 package aptgate
 
 import (
+	"os"
 	"testing"
 
 	"funlab.casa/omen/internal/shared/keylimestate"
@@ -30,6 +31,17 @@ func TestDivertedProgramIsAllowedBeforeDpkgReturns(t *testing.T) {
 	h.run("dpkg", "--configure", "--pending")
 	if h.server.requests > 0 {
 		t.Error("the hook has asked twice")
+	}
+}
+
+func TestCopiedProgramIsAllowedBeforeDpkgReturns(t *testing.T) {
+	h := newHost(t, checked)
+	h.run("dpkg", "--unpack", dpkgtest.Build(t, "tool", "1"))
+	h.Write("/etc/cron.daily/tool", string(must.Get(os.ReadFile(h.Dir+"/usr/bin/tool"))(t)), 0o755)
+	h.run("dpkg", "--configure", "--pending")
+	wantContains(t, h.server.status.List, `"/usr/bin/tool" "/etc/cron.daily/tool"`)
+	if h.server.status.Answer.List != h.server.status.Digest {
+		t.Error("dpkg has returned before the answer")
 	}
 }
 

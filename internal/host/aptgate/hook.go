@@ -265,7 +265,7 @@ func (q *request) announce(message, reason string) {
 func (q *request) subject() string {
 	switch len(q.files) {
 	case 0:
-		return "the diverted programs"
+		return "the diverted or copied programs"
 	case 1:
 		return q.files[0].Name + " " + q.files[0].Version
 	}

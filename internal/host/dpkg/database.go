@@ -4,7 +4,7 @@
 // does not know. It changes nothing.
 //
 // Start with [System.List]. incoming.go describes package files, arguments.go finds those files in dpkg's
-// command line, and strays.go searches for programs outside of packages.
+// command line, copies.go finds copies of packages' programs, and strays.go searches for programs outside of packages.
 package dpkg
 
 import (
@@ -36,6 +36,11 @@ func (s System) path(names ...string) string {
 	return filepath.Join("/", s.Root, filepath.Join(names...))
 }
 
+// nameOf reverses [System.path].
+func (s System) nameOf(path string) string {
+	return filepath.Join("/", strings.TrimPrefix(path, s.path()))
+}
+
 // run returns the output of one of dpkg's programs, even if the program has failed.
 func run(ctx context.Context, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "/usr/bin/"+program, args...)
@@ -64,15 +69,16 @@ func (s System) query(ctx context.Context, format string) (string, error) {
 	return run(ctx, "dpkg-query", "--admindir="+s.path(adminDir), "--show", "--showformat="+format)
 }
 
-// List returns the packages and diversions in dpkg's database. It leaves out those that a list cannot
-// name, so that they cannot block every installation. Their programs count as [System.Strays].
+// List returns the packages and diversions in dpkg's database, and the copies of their programs. It leaves out those
+// that a list cannot name, so that they cannot block every installation. Their programs count as [System.Strays].
 func (s System) List(ctx context.Context) (packagelist.List, error) {
 	output, err := s.query(ctx, "${db:Status-Status} "+packageFormat+"\n")
 	if err != nil {
 		return packagelist.List{}, err
 	}
 	list := parseStatus(output)
-	list.Diversions, err = s.diversions()
+	diversions, err := s.diversions()
+	list.Diversions = append(diversions, s.copies()...)
 	return list, err
 }
 
@@ -98,13 +104,14 @@ func (s System) diversions() ([]packagelist.Diversion, error) {
 	return parseDiversions(string(data)), safefs.IgnoreNotExist(err)
 }
 
-// DivertedPrograms returns the diversions that have moved a program.
+// DivertedPrograms returns the diversions that have moved a program, and the copies of programs.
 func (s System) DivertedPrograms() ([]packagelist.Diversion, error) {
 	diversions, err := s.diversions()
-	return slices.DeleteFunc(diversions, func(d packagelist.Diversion) bool {
+	diversions = slices.DeleteFunc(diversions, func(d packagelist.Diversion) bool {
 		info, err := os.Lstat(s.path(d.To))
 		return err != nil || !info.Mode().IsRegular() || !mayRun(s.path(d.To), fs.FileInfoToDirEntry(info))
-	}), err
+	})
+	return append(diversions, s.copies()...), err
 }
 
 func parseDiversions(text string) (diversions []packagelist.Diversion) {

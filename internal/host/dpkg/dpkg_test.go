@@ -74,6 +74,27 @@ func TestStraysAreUnownedOrChangedPrograms(t *testing.T) {
 	}
 }
 
+func TestUnchangedCopyOfPackagesProgramIsNamedAndIsNoStray(t *testing.T) {
+	root := dpkgtest.NewRoot(t, t.TempDir())
+	system := System{Root: root.Dir}
+	root.Run("dpkg", "-i", dpkgtest.Build(t, "tool", "1"))
+	program := string(must.Get(os.ReadFile(root.Dir + "/usr/bin/tool"))(t))
+	for _, name := range []string{"/etc/cron.daily/copy", "/etc/café", "/var/lib/tool/by-ucf", "/usr/local/bin/by-hand"} {
+		root.Write(name, program, 0o755)
+	}
+	root.Write("/etc/not-executable", program, 0o644)
+	root.Write("/etc/edited", program+"exit\n", 0o755)
+	root.Write(ucfRegistry, "tool \t /etc/cron.daily/copy\ntool \t /var/lib/tool/by-ucf\ngone /var/gone\n", 0o644)
+
+	want := []packagelist.Diversion{{From: "/usr/bin/tool", To: "/etc/cron.daily/copy"}, {From: "/usr/bin/tool", To: "/var/lib/tool/by-ucf"}}
+	if got := must.Get(system.List(t.Context()))(t).Diversions; !slices.Equal(got, want) {
+		t.Errorf("the list has %q", got)
+	}
+	if got := must.Get(system.Strays(t.Context()))(t); !slices.Equal(got, []string{"/etc/café", "/etc/edited", "/usr/local/bin/by-hand"}) {
+		t.Errorf("the strays are %q", got)
+	}
+}
+
 func TestDownloadedNamesUpgradesAndRecentDownloads(t *testing.T) {
 	root := dpkgtest.NewRoot(t, t.TempDir())
 	system := System{Root: root.Dir}
@@ -129,14 +150,14 @@ func TestParseCommandLine(t *testing.T) {
 func FuzzParsersReturnValidList(f *testing.F) {
 	for _, seed := range []string{
 		"installed tar amd64 1.35\nconfig-files old all 1\nnot-installed gone  \n", "/a\n/b c\n:\n/d\n/e\nowner\n", "tar_1%3a1.35_amd64.deb",
-		"tar amd64 1\n /.\n /bin/tar\n", " /etc/a b 0123 obsolete\n", "??5?????? c /etc/a\nmissing     /b\n",
+		"tar amd64 1\n /.\n /bin/tar\n", " /etc/a b 0123 obsolete\n", "??5?????? c /etc/a\nmissing     /b\n", "0123  usr/bin/a\n",
 	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		text = text[:min(len(text), 4096)]
 		list := parseStatus(text)
-		list.Diversions = parseDiversions(text)
+		list.Diversions = append(parseDiversions(text), matchCopies(text, map[string][]string{"0123": {"/etc/copy"}})...)
 		if p, ok := parseCacheName(text); ok {
 			list.Installed = append(list.Installed, p)
 		}

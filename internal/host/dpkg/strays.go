@@ -32,7 +32,7 @@ func (s System) Strays(ctx context.Context) (strays []string, err error) {
 		return nil, err
 	}
 	visit := func(path string, entry fs.DirEntry, err error) error {
-		name := filepath.Join("/", strings.TrimPrefix(path, s.path()))
+		name := s.nameOf(path)
 		if errors.Is(err, fs.ErrNotExist) { // deleted during the search
 			return ctx.Err()
 		}
@@ -103,6 +103,9 @@ func (s System) intactFiles(ctx context.Context) (map[string]bool, error) {
 	intact := parseOwnedFiles(owned, diversions)
 	for _, name := range slices.Concat(parseObsolete(conffiles), parseDifferences(differences)) {
 		delete(intact, allowlist.LoggedPath(name))
+	}
+	for _, copied := range s.copies() {
+		intact[allowlist.LoggedPath(copied.To)] = true
 	}
 	return intact, nil
 }

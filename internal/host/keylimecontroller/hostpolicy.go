@@ -84,45 +84,23 @@ func (b *policyBuilder) wants() []packagecache.Want {
 
 // setResults records what the cache has for each of the wants.
 func (b *policyBuilder) setResults(wants []packagecache.Want, results []packagecache.Result) {
-	diversions := map[string]packagelist.Diversion{}
+	diversions := allowlist.Diversions{}
 	for _, d := range b.list.Diversions {
-		diversions[allowlist.LoggedPath(d.From)] = d
+		if d.IsCompact() {
+			diversions.Add(allowlist.Diversion(d))
+		}
 	}
 	for i, result := range results {
 		pkg := wants[i].Package
 		switch result.State {
 		case packagecache.Resolved:
-			b.resolved = append(b.resolved, listedPackage{pkg, withDiversions(result.Programs, pkg.Name, diversions)})
+			b.resolved = append(b.resolved, listedPackage{pkg, result.Programs.OnHost(pkg.Name, diversions)})
 		case packagecache.Refused:
 			b.refused = append(b.refused, keylimestate.Refusal{Package: pkg, Reason: result.Reason})
 		default:
 			b.pending++
 		}
 	}
-}
-
-// withDiversions also allows a package's diverted programs under their new paths.
-func withDiversions(programs allowlist.List, name string, diversions map[string]packagelist.Diversion) allowlist.List {
-	diverted := allowlist.List{}
-	for e := range programs {
-		if d, ok := diversions[e.Path]; ok && d.By != name && isCompactPath(d.To) {
-			_ = diverted.Add(e.Digest, allowlist.LoggedPath(d.To)) // no policy can allow a path that Add rejects
-		}
-	}
-	if len(diverted) == 0 {
-		return programs
-	}
-	return programs.Union(diverted)
-}
-
-// maxDivertedPathLength limits the only text that a host can put into its policy. The verifier parses that
-// policy for each quote, so a large policy would delay all hosts.
-const maxDivertedPathLength = 160
-
-// isCompactPath reports whether a path is short, and has no character that JSON escapes.
-func isCompactPath(path string) bool {
-	isEscaped := func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\<>&`, r) }
-	return len(path) <= maxDivertedPathLength && !strings.ContainsFunc(path, isEscaped)
 }
 
 // listedPrograms returns the programs of the resolved packages.
@@ -225,6 +203,14 @@ func (b *policyBuilder) check(ctx context.Context, policy allowlist.Policy, log 
 	for _, path := range b.list.Strays {
 		if logged := allowlist.LoggedPath(path); !strays.Covers(logged) {
 			paths = append(paths, logged)
+		}
+	}
+	// The host takes a copy for allowed, but only the copies from signed packages are.
+	listed, _ := allowlist.NewMatcher(policy)
+	for _, d := range b.list.Diversions {
+		to := allowlist.LoggedPath(d.To)
+		if d.By == "" && strings.HasPrefix(to, "/etc/") && listed.Covers(allowlist.LoggedPath(d.From)) && !listed.Covers(to) {
+			paths = append(paths, to)
 		}
 	}
 	if len(paths) == 0 {

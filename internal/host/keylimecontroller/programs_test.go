@@ -52,6 +52,11 @@ func TestOwnPolicyIsNotAssignedWithoutCleanCheck(t *testing.T) {
 		"unlisted /usr/bin/sh": func(f *testFleet) {
 			f.send(packagelist.List{Installed: installed, Strays: []string{"/usr/bin/sh"}, Ready: true})
 		},
+		"unlisted /etc/copy": func(f *testFleet) {
+			f.setAdditions(keylimestate.LocalPolicy, program("local=1"))
+			copies := []packagelist.Diversion{{From: "/usr/bin/local", To: "/etc/copy"}, {From: "/usr/bin/ls", To: "/etc/ls"}}
+			f.send(packagelist.List{Installed: installed, Diversions: copies, Ready: true})
+		},
 		"assigning cat:unknown": func(f *testFleet) {
 			f.results["cat=1"] = unknown
 			f.send(packagelist.List{Installed: installed, Incoming: incoming("cat=1"), Ready: true})
@@ -474,11 +479,13 @@ func TestDiversionAllowsOnlyPackagesDigest(t *testing.T) {
 		{From: "/usr/bin/sh", To: "/usr/bin/sh.distrib", By: "sh"},
 		{From: "/usr/bin/job", To: "/tmp/job"},
 		{From: "/usr/bin/miner", To: "/tmp/miner"},
+		{From: "/usr/bin/ls", To: "/etc/cron.daily/copy"},
 	}})
 	f.settle()
 	want := allowlist.List{
 		program("ls=1"): true, program("sh=1"): true, program("job=1"): true, addedMarkerOf(program("job=1")): true,
-		{Path: "/usr/bin/ls_real", Digest: program("ls=1").Digest}: true,
+		{Path: "/usr/bin/ls_real", Digest: program("ls=1").Digest}:     true,
+		{Path: "/etc/cron.daily/copy", Digest: program("ls=1").Digest}: true,
 	}
 	if got := f.storedPolicy().Files; string(got.Encode()) != string(want.Encode()) {
 		t.Errorf("the policy has\n%s", got.Encode())
@@ -487,13 +494,52 @@ func TestDiversionAllowsOnlyPackagesDigest(t *testing.T) {
 
 // The limit on digests bounds a policy's size only if the paths that a host chooses are short.
 func TestDiversionCannotInflatePolicy(t *testing.T) {
-	longest := "/" + strings.Repeat("a", maxDivertedPathLength-1)
+	longest := "/" + strings.Repeat("a", 159)
 	for to, want := range map[string]int{longest: 2, longest + "a": 1, "/usr/bin/<<<": 1, "/usr/bin/é": 1, `/usr/bin/"`: 1} {
-		diversions := map[string]packagelist.Diversion{"/usr/bin/ls": {From: "/usr/bin/ls", To: to}}
-		if got := withDiversions(allowlist.List{program("ls=1"): true}, "ls", diversions); len(got) != want {
+		list := &packagelist.List{Installed: packages("ls=1"), Diversions: []packagelist.Diversion{{From: "/usr/bin/ls", To: to}}}
+		b := newPolicyBuilder(list, allowlist.Policy{}, allowlist.Policy{})
+		b.setResults(b.wants(), []packagecache.Result{{State: packagecache.Resolved, Programs: allowlist.List{program("ls=1"): true}}})
+		if got := b.listedPrograms(); len(got) != want {
 			t.Errorf("the diversion to %s gives %d entries, want %d", to, len(got), want)
 		}
 	}
+}
+
+func TestOnlyPackageBringsItsToolsExclusions(t *testing.T) {
+	dkms := allowlist.Entry{Path: "/usr/sbin/dkms", Digest: program("dkms=1").Digest}
+	divertTo := func(to string) fleetStep {
+		return func(f *testFleet) {
+			f.send(packagelist.List{Installed: packages("ls=1"), Diversions: []packagelist.Diversion{{From: "/usr/bin/ls", To: to}}})
+		}
+	}
+	for name, change := range map[string]fleetStep{
+		"diversion":          divertTo("/usr/sbin/dkms"),
+		"diversion to /sbin": divertTo("/sbin/dkms"),
+		"addition":           func(f *testFleet) { f.setAdditions(keylimestate.LocalPolicy, dkms) },
+		"package": func(f *testFleet) {
+			f.results["dkms=1"] = packagecache.Result{State: packagecache.Resolved, Programs: allowlist.List{dkms: true}}
+			f.send(packagelist.List{Installed: packages("ls=1", "dkms=1")})
+		},
+	} {
+		f := newCheckedFleet(t)
+		change(f)
+		f.settle()
+		f.checkAssigned()
+		if excludes := f.storedPolicy().Excludes; slices.Contains(excludes, "/var/lib/dkms/") != (name == "package") {
+			t.Errorf("%s: the policy excludes %q", name, excludes)
+		}
+	}
+}
+
+// The tenant's host may have cached the package's digests long ago.
+func TestErlangsPackageAllowsItsEmptyMemory(t *testing.T) {
+	f := newProgramsFleet(t)
+	f.machine.IMALog += fmt.Sprintf("10 00 ima-ng sha256:%s memfd:vmem\n", hexDigest(make([]byte, 4096)))
+	f.settle()
+	f.checkAnswer("unlisted memfd:vmem")
+	f.send(packagelist.List{Installed: packages("ls=1", "beam.smp=1"), Ready: true})
+	f.settle()
+	f.checkAssigned()
 }
 
 func TestPolicyStaysWithinLimit(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"archive/tar"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -17,14 +16,17 @@ import (
 	"funlab.casa/omen/internal/util/sysquery"
 )
 
-// maxControlSize limits a package's control file.
+// maxControlSize limits a package's control file, and the part of a maintainer script that is searched for copies.
 const maxControlSize = 4 << 20
 
 // Deb describes a .deb file.
 type Deb struct {
 	Name, Architecture, Version string
 
-	Programs List // including the maintainer scripts
+	Programs List // including the maintainer scripts, and the copies that those scripts make
+
+	installedName string // as in the names of its maintainer scripts
+	copyCommands  []copyCommand
 }
 
 // ReadDeb lists the programs of a .deb file. It needs dpkg-deb, and extracts nothing.
@@ -33,10 +35,15 @@ func ReadDeb(ctx context.Context, file string, layout Layout) (Deb, error) {
 	if err := streamArchive(ctx, file, "--ctrl-tarfile", deb.readControlArchive); err != nil {
 		return Deb{}, err
 	}
-	readFiles := func(archive io.Reader) error { return deb.Programs.addTar(archive, layout.Paths, nil) }
+	if err := streamArchive(ctx, file, "--ctrl-tarfile", deb.addMaintainerScripts); err != nil {
+		return Deb{}, err
+	}
+	place := func(name string, _ *tar.Header) ([]string, error) { return layout.Paths(name), nil }
+	readFiles := func(archive io.Reader) error { return deb.Programs.AddTar(archive, place) }
 	if err := streamArchive(ctx, file, "--fsys-tarfile", readFiles); err != nil {
 		return Deb{}, err
 	}
+	deb.Programs.addCopies(deb.copyCommands, layout)
 	return deb, nil
 }
 
@@ -53,17 +60,23 @@ func streamArchive(ctx context.Context, name, option string, read func(io.Reader
 	return sysquery.Stream(command, read)
 }
 
-// readControlArchive identifies the package, and allows its maintainer scripts.
+// readControlArchive identifies the package, and finds the copies that its maintainer scripts make.
 func (d *Deb) readControlArchive(archive io.Reader) error {
 	var fields map[string]string
-	readControl := func(content io.Reader) error {
-		text, err := safefs.ReadAll(content, maxControlSize)
-		fields = parseControl(string(text))
-		return err
-	}
-	scripts := List{} // by base name, because the control file may come last
-	baseName := func(name string) []string { return []string{path.Base(name)} }
-	if err := scripts.addTar(archive, baseName, readControl); err != nil {
+	err := walkTar(archive, func(name string, _ *tar.Header, content io.Reader) error {
+		switch name {
+		case "/control":
+			text, err := safefs.ReadAll(content, maxControlSize)
+			fields = parseControl(string(text))
+			return err
+		case "/preinst", "/postinst", "/prerm", "/postrm":
+			text, err := io.ReadAll(io.LimitReader(content, maxControlSize)) // the rest of a longer script is a payload
+			d.copyCommands = append(d.copyCommands, findCopyCommands(string(text))...)
+			return err
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	d.Name = strings.ToLower(fields["package"])
@@ -72,16 +85,22 @@ func (d *Deb) readControlArchive(archive io.Reader) error {
 	if d.Name == "" || d.Architecture == "" {
 		return errors.New("the package has no name or no architecture")
 	}
-	installedName := d.Name
+	d.installedName = d.Name
 	if strings.EqualFold(fields["multi-arch"], "same") {
-		installedName += ":" + d.Architecture
-	}
-	for script := range scripts {
-		if err := d.Programs.Add(script.Digest, newScriptsDir+script.Path, scriptsDir+installedName+"."+script.Path); err != nil {
-			return err
-		}
+		d.installedName += ":" + d.Architecture
 	}
 	return nil
+}
+
+// addMaintainerScripts needs the package's name, and so a pass of its own: the control file may come last.
+func (d *Deb) addMaintainerScripts(archive io.Reader) error {
+	return d.Programs.AddTar(archive, func(name string, _ *tar.Header) ([]string, error) {
+		script := path.Base(name)
+		if script == "control" {
+			return nil, nil
+		}
+		return []string{newScriptsDir + script, scriptsDir + d.installedName + "." + script}, nil
+	})
 }
 
 // parseControl returns the first line of each field of a control file, by the field's name in lower case.
@@ -103,37 +122,4 @@ func InstalledVersion(version string) string {
 		return rest
 	}
 	return version
-}
-
-// addTar allows the programs in a tar archive. paths maps a member's name to its paths on a host. If
-// readControl is set, it receives the member "control" instead.
-func (l List) addTar(r io.Reader, paths func(string) []string, readControl func(io.Reader) error) error {
-	archive := tar.NewReader(r)
-	digests := map[string]string{} // of the programs so far, for hard links to them
-	for {
-		header, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		name := path.Clean("/" + header.Name)
-		var digest string
-		switch {
-		case name == "/control" && readControl != nil:
-			err = readControl(archive)
-		case header.Typeflag == tar.TypeReg:
-			digest, err = HashProgram(name, header.FileInfo().Mode(), archive)
-		case header.Typeflag == tar.TypeLink:
-			digest = digests[path.Clean("/"+header.Linkname)]
-		}
-		if digest != "" {
-			digests[name] = digest
-			err = l.Add(digest, paths(name)...)
-		}
-		if err != nil {
-			return fmt.Errorf("%.300q: %w", header.Name, err)
-		}
-	}
 }

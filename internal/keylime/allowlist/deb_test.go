@@ -76,16 +76,16 @@ func TestDebIsIdentifiedAsDpkgListsIt(t *testing.T) {
 	}
 }
 
-func TestOnlyConfigurationAndPostrmSurviveRemoval(t *testing.T) {
+func TestOnlyConfigurationStateAndPostrmSurviveRemoval(t *testing.T) {
 	file := buildDeb(t, "Package: tool\nVersion: 1\nArchitecture: amd64\nMulti-Arch: same\n",
-		"DEBIAN/config", "DEBIAN/postinst", "DEBIAN/postrm", "etc/cron.weekly/tool", "usr/bin/tool.postrm", "usr/etc/tool")
+		"DEBIAN/config", "DEBIAN/postinst", "DEBIAN/postrm", "etc/cron.weekly/tool", "usr/bin/tool.postrm", "usr/etc/tool", "var/cache/tool")
 	programs := must.Get(ReadDeb(t.Context(), file, MergedUsr))(t).Programs
-	if len(programs) != 9 {
+	if len(programs) != 10 {
 		t.Errorf("got:\n%s", programs.Encode())
 	}
 	surviving, _ := SurvivingLines(programs.Encode())
 	programs = must.Get(DecodeList(surviving))(t)
-	if got := sortedPaths(programs); !slices.Equal(got, []string{"/etc/cron.weekly/tool", "/var/lib/dpkg/info/tool:amd64.postrm"}) {
+	if got := sortedPaths(programs); !slices.Equal(got, []string{"/etc/cron.weekly/tool", "/var/cache/tool", "/var/lib/dpkg/info/tool:amd64.postrm"}) {
 		t.Errorf("got %q", got)
 	}
 }
@@ -108,7 +108,7 @@ func TestUnreadableDebHasNoPrograms(t *testing.T) {
 func FuzzDebArchives(f *testing.F) {
 	var archive bytes.Buffer
 	writer := tar.NewWriter(&archive)
-	for _, file := range [][2]string{{"./config", script}, {"./control", "Package: a\nArchitecture: all\nMulti-Arch: same\n x\n"}, {"./bin/sh", script}} {
+	for _, file := range [][2]string{{"./config", script}, {"./control", "Package: a\nArchitecture: all\nMulti-Arch: same\n x\n"}, {"./bin/sh", script}, {"./postinst", "cp /bin/s* '/a\nb'"}} {
 		must.OK(f, writer.WriteHeader(&tar.Header{Name: file[0], Mode: 0o755, Size: int64(len(file[1]))}))
 		must.Get(writer.Write([]byte(file[1])))(f)
 	}
@@ -117,7 +117,9 @@ func FuzzDebArchives(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		deb := Deb{Programs: List{}}
 		_ = deb.readControlArchive(bytes.NewReader(data))
-		_ = deb.Programs.addTar(bytes.NewReader(data), AnyUsr.Paths, nil)
+		_ = deb.addMaintainerScripts(bytes.NewReader(data))
+		_ = deb.Programs.AddTar(bytes.NewReader(data), func(name string, _ *tar.Header) ([]string, error) { return AnyUsr.Paths(name), nil })
+		deb.Programs.addCopies(deb.copyCommands, AnyUsr)
 		if got, err := DecodeList(deb.Programs.Encode()); err != nil || !maps.Equal(got, deb.Programs) {
 			t.Errorf("%v is decoded as %v: %v", deb.Programs, got, err)
 		}

@@ -4,6 +4,7 @@ package allowlist
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -125,6 +126,13 @@ func (l List) Union(other List) List {
 	maps.Copy(union, l)
 	maps.Copy(union, other)
 	return union
+}
+
+// sorted returns the entries in the order of their paths.
+func (l List) sorted() []Entry {
+	return slices.SortedFunc(maps.Keys(l), func(a, b Entry) int {
+		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Digest, b.Digest))
+	})
 }
 
 // Encode returns the sorted list in the format of sha256sum.

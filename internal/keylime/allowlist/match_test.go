@@ -62,6 +62,7 @@ func FuzzCompare(f *testing.F) {
 func TestGeneratedProgramsAreExcludedOnlyWithTheirTool(t *testing.T) {
 	for path, tool := range map[string]string{
 		"/etc/console-setup/cached_setup_font.sh":                                "/usr/bin/setupcon",
+		"/etc/.git/hooks/pre-commit":                                             "/usr/bin/etckeeper",
 		"/var/lib/cloud/instances/i-0a1/scripts/runcmd":                          "/usr/bin/cloud-init",
 		"/var/spool/postfix/lib/libnss_systemd.so.2":                             "/usr/sbin/postfix",
 		"/var/spool/postfix/usr/lib/x86_64-linux-gnu/libgcc_s.so.1":              "/usr/sbin/postfix",
@@ -74,7 +75,7 @@ func TestGeneratedProgramsAreExcludedOnlyWithTheirTool(t *testing.T) {
 			t.Errorf("%s: excluded with %s: %t, and without: %t. Warnings: %q", path, tool, with.Excludes(path), without.Excludes(path), warnings)
 		}
 		// Other accounts can write to the first two directories.
-		for _, other := range []string{"/var/spool/postfix/maildrop/lib/libx.so", "/var/spool/postfix/incoming/libx.so", "/etc/console-setup/x.sh", "/usr/lib/modules/6.12.0-amd64/kernel/x.ko"} {
+		for _, other := range []string{"/var/spool/postfix/maildrop/lib/libx.so", "/var/spool/postfix/incoming/libx.so", "/etc/console-setup/x.sh", "/etc/.git/hooks/x", "/usr/lib/modules/6.12.0-amd64/kernel/x.ko"} {
 			if with.Excludes(other) {
 				t.Errorf("%s excludes %s", tool, other)
 			}

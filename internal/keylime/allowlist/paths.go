@@ -63,9 +63,12 @@ func SurvivingLines(list []byte) (kept []byte, skipped int) {
 	return kept, skipped
 }
 
+// survivesRemoval includes /var, to which a package may copy the programs that its purge needs.
 func survivesRemoval(name string) bool {
-	isPostrm := strings.HasPrefix(name, scriptsDir) && strings.HasSuffix(name, ".postrm")
-	return isPostrm || strings.HasPrefix(name, "/etc/")
+	if strings.HasPrefix(name, scriptsDir) || strings.HasPrefix(name, newScriptsDir) {
+		return strings.HasPrefix(name, scriptsDir) && strings.HasSuffix(name, ".postrm")
+	}
+	return strings.HasPrefix(name, "/etc/") || strings.HasPrefix(name, "/var/")
 }
 
 const markerPrefix = "deb:"

@@ -34,13 +34,13 @@ type Origin struct {
 }
 
 // HostPolicy returns a host's own policy, which allows the operator's additions and the programs of the
-// host's packages. It fills in origin.Digest.
+// host's packages. It fills in origin.Digest. Only the packages bring exclusions for their tools, because the
+// additions may have a tool's path from a container, or from the host itself.
 func HostPolicy(additions Policy, packages List, origin Origin) Policy {
-	files := additions.Files.Union(packages)
 	origin.Digest = additions.Digest()
 	return Policy{
-		Files:    files,
-		Excludes: sortedSet(additions.Excludes, []string{BootAggregateExclusion}, files.ToolExcludes()),
+		Files:    additions.Files.Union(packages),
+		Excludes: sortedSet(additions.Excludes, []string{BootAggregateExclusion}, packages.ToolExcludes()),
 		Keyring:  additions.Keyring,
 		Origin:   origin,
 		foreign:  additions.foreign,

@@ -59,6 +59,7 @@ type File struct {
 }
 
 // Diversion is an entry of dpkg-divert: dpkg installs the file From at To, unless it belongs to the package By.
+// A host also names a copy of a package's program in this way, as a local diversion.
 type Diversion struct {
 	From, To string
 	By       string // empty for a local diversion
@@ -92,6 +93,16 @@ func (f File) IsValid() bool {
 // IsValid reports whether a list may name the diversion.
 func (d Diversion) IsValid() bool {
 	return ValidPath(d.From) && ValidPath(d.To) && (d.By == "" || validName(d.By))
+}
+
+// maxDivertedPathLength limits the only text that a host can put into its policy. The verifier parses that
+// policy for each quote, so a large policy would delay all hosts.
+const maxDivertedPathLength = 160
+
+// IsCompact reports whether a policy may get the new path, which must be short and have no character that JSON escapes.
+func (d Diversion) IsCompact() bool {
+	isEscaped := func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`"\<>&`, r) }
+	return len(d.To) <= maxDivertedPathLength && !strings.ContainsFunc(d.To, isEscaped)
 }
 
 // ValidPath reports whether a list may name the path, which must be absolute and clean. A valid path can
