@@ -20,6 +20,7 @@
 #   debian-11, -13       nginx and PostgreSQL on those releases (200 MB each)
 #   debian-NN-profiles   every program of Debian 11 or 13 with a built-in profile (1.3 GB each)
 #   debian-NN-fresh      minimal Debian 12 or 13, for the README's commands
+#   debian-sweep         a small Debian 13 server with apt's indexes, for make package-sweep; built only if named
 #
 # Needs root, and a Debian mirror on the first run. Later runs are quick.
 #
@@ -58,6 +59,7 @@ profiles_13="$profiles_11,bind9,caddy,nats-server,p11-kit"
 download_exim='--customize-hook=mkdir -p "$1/opt/exim/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -y install --download-only -o Dir::Cache::archives="$1/opt/exim" exim4-daemon-light'
 # The prerequisites of make demo, except for Go. Debian 12 is tested as a container without systemd.
 fresh="apt,ca-certificates,make"
+sweep="systemd,systemd-sysv,dbus,udev,apt,apt-utils,ca-certificates,cron,procps,iproute2,adduser,tzdata"
 vm="systemd,dbus,udev,kmod,tpm2-tools,qemu-guest-agent,linux-image-cloud-amd64"
 base_options=(--variant=essential
     --dpkgopt=path-exclude=/usr/share/doc/* --dpkgopt=path-exclude=/usr/share/man/*
@@ -137,6 +139,8 @@ main() {
     build_root debian-13-profiles "$profiles_13" trixie "$download_exim"
     build_root debian-12-fresh "$fresh"
     build_root debian-13-fresh "$fresh,systemd" trixie
+    # Packages copy files from /usr/share/doc, and the sweep updates the indexes once for each package.
+    [[ ${#wanted[@]} == 0 ]] || build_root debian-sweep "$sweep" trixie '--dpkgopt=path-include=/usr/share/*' --skip=cleanup/apt/lists
     # A hint under test enables systemd-timesyncd, whose package must match systemd's version
     # exactly.
     [ -z "$with_vm" ] || build_root debian-vm "$vm,systemd-timesyncd"
