@@ -72,6 +72,7 @@ type fakeServer struct {
 	refuse   func(packagelist.List, packagelist.Package) keylimestate.RefusalReason // may be nil
 	isSilent bool                                                                   // whether the controller is down
 	unlisted string                                                                 // a stray program that the additions lack
+	format   int                                                                    // of the lists that the controller reads
 	err      error
 	before   func() // runs before each request; may be nil
 
@@ -106,7 +107,7 @@ func (s *fakeServer) Read(context.Context, bao.PackageScope) (*keylimestate.Pack
 
 func (s *fakeServer) answer() {
 	list := s.list()
-	answer := keylimestate.Programs{Stage: s.stage, List: s.status.Digest, Additions: packagelist.Digest(s.unlisted)}
+	answer := keylimestate.Programs{Stage: s.stage, List: s.status.Digest, Additions: packagelist.Digest(s.unlisted), ListFormat: s.format}
 	if slices.Contains(list.Strays, s.unlisted) {
 		answer.Stage = keylimestate.StageUnlisted
 	}
@@ -160,7 +161,7 @@ type testHost struct {
 // newHost returns a host whose first list the controller has answered with stage.
 func newHost(t *testing.T, stage keylimestate.Stage) *testHost {
 	t.Helper()
-	h := &testHost{Root: dpkgtest.NewRoot(t, t.TempDir()), t: t, server: &fakeServer{stage: stage}}
+	h := &testHost{Root: dpkgtest.NewRoot(t, t.TempDir()), t: t, server: &fakeServer{stage: stage, format: packagelist.Format}}
 	h.limits = timeouts{answer: time.Minute, otherFiles: time.Minute, outage: 10 * time.Millisecond, unchecked: time.Minute, poll: time.Millisecond}
 	h.gate = &Gate{System: dpkg.System{Root: h.Dir}, Server: h.server, Log: slog.New(slog.NewTextHandler(&h.log, nil))}
 	h.mu.Lock()

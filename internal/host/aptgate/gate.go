@@ -78,6 +78,14 @@ func (s stored) mayBeChecked(r *record) bool {
 	return r.MayBeChecked && s.answer() == nil
 }
 
+// readable returns a list without the fields that the controller is not known to read.
+func (s stored) readable(list packagelist.List) packagelist.List {
+	if s.Answer == nil || s.Answer.ListFormat < packagelist.Format {
+		list.Kernel = ""
+	}
+	return list
+}
+
 func (g *Gate) read(ctx context.Context) (stored, error) {
 	status, err := g.Server.Read(ctx, bao.AnswerAndList)
 	if err != nil {

@@ -112,7 +112,7 @@ func (q *request) run(ctx context.Context, paths []string) error {
 	list.Incoming = q.files
 	list.Strays = q.current.list.Strays
 	list.MoreStrays = q.current.list.MoreStrays
-	return q.ask(ctx, list)
+	return q.ask(ctx, q.current.readable(list))
 }
 
 func (q *request) describe(ctx context.Context, paths []string) error {

@@ -21,7 +21,8 @@ func covers(list, current packagelist.List) bool {
 	for _, f := range list.Incoming {
 		named = append(named, f.Package)
 	}
-	return isSubset(current.Installed, named) &&
+	return current.Kernel == list.Kernel &&
+		isSubset(current.Installed, named) &&
 		isSubset(current.ConfigFiles, slices.Concat(named, list.ConfigFiles)) &&
 		isSubset(current.Diversions, list.Diversions) &&
 		isSubset(current.Incoming, list.Incoming)

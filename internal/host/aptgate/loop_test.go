@@ -62,6 +62,29 @@ func TestLoopSendsChangedOrLostList(t *testing.T) {
 	}
 }
 
+func TestHostNamesItsKernelAfterEachBoot(t *testing.T) {
+	h := newHost(t, checked)
+	for _, release := range []string{"6.12.9-amd64", "6.1.0-amd64"} {
+		h.Write("/proc/sys/kernel/osrelease", release+"\n", 0o444)
+		h.restartDaemon()
+		wantContains(t, h.server.status.List, "[kernel]\n"+release+"\n")
+		must.OK(t, h.allow(dpkgtest.Build(t, "tool", release)))
+		wantContains(t, h.server.status.List, "[kernel]\n"+release+"\n[incoming]")
+	}
+}
+
+func TestHostNamesNoKernelToEarlierController(t *testing.T) {
+	h := newHost(t, checked)
+	h.server.format = 0
+	h.Write("/proc/sys/kernel/osrelease", "6.1.0-amd64\n", 0o444)
+	h.restartDaemon()
+	must.OK(t, h.allow(dpkgtest.Build(t, "tool", "1")))
+	h.wantWrites(1)
+	if kernel := h.server.list().Kernel; kernel != "" {
+		t.Errorf("the list names the kernel %s", kernel)
+	}
+}
+
 func TestLoopWaitsForAptAndHook(t *testing.T) {
 	dpkgLock := func(name string) func(*testHost) func() {
 		return func(h *testHost) func() {

@@ -18,6 +18,7 @@ func (l *Loop) wanted(ctx context.Context, current stored, stamp string, now tim
 	if err != nil {
 		return list, err
 	}
+	list = current.readable(list)
 	if current.isChecked() {
 		return forCheckedHost(list, current, now), nil
 	}

@@ -77,9 +77,19 @@ func (s System) List(ctx context.Context) (packagelist.List, error) {
 		return packagelist.List{}, err
 	}
 	list := parseStatus(output)
+	list.Kernel = s.runningKernel()
 	diversions, err := s.diversions()
 	list.Diversions = append(diversions, s.copies()...)
 	return list, err
+}
+
+// runningKernel returns "" if the release is unknown, or if a list cannot name it.
+func (s System) runningKernel() string {
+	text, _ := os.ReadFile(s.path("/proc/sys/kernel/osrelease"))
+	if release := strings.TrimSpace(string(text)); packagelist.ValidKernel(release) {
+		return release
+	}
+	return ""
 }
 
 func parseStatus(output string) (list packagelist.List) {

@@ -35,6 +35,8 @@ type policyBuilder struct {
 	pending  int
 	refused  []keylimestate.Refusal
 
+	spareKernels map[string]bool // releases whose modules the resolved packages omit
+
 	newPackages []string // those that have added entries
 }
 
@@ -52,7 +54,7 @@ func newPolicyBuilder(list *packagelist.List, additions, stored allowlist.Policy
 			programs[e] = true
 		}
 	}
-	return &policyBuilder{list: list, additions: additions, programs: programs}
+	return &policyBuilder{list: list, additions: additions, programs: programs, spareKernels: map[string]bool{}}
 }
 
 // wants returns the packages of the list, except those that the operator has added.

@@ -35,6 +35,7 @@ type policyJob struct {
 	uuid, address           string // of the Keylime agent
 	previous                keylimestate.Programs
 	prunes                  bool
+	precedesAdd             bool  // whether the agent waits to be added with this policy
 	isRestored              bool  // whether the stored policy is from a backup
 	obstacle                error // if set, the job only reports it
 
@@ -48,6 +49,8 @@ type jobResult struct {
 	isComplete bool // whether the verifier has the policy, and no package of the answered list is pending
 	mayAssign  bool // whether the host has passed the check, and holds back apt
 	isPending  bool // whether the cache has yet to resolve packages
+	// mayLackKernel is set if the host has spare kernels, and the job has not seen in the IMA log that none is running.
+	mayLackKernel bool
 
 	finishedAt time.Time
 }
@@ -81,6 +84,7 @@ func (p *poll) newPolicyJob(h *hostState) *policyJob {
 		host: h.Name, policy: t.policy, additions: h.Settings.Additions(),
 		uuid: h.status.UUID, address: h.Settings.Address, previous: t.answer, obstacle: h.obstacleToOwnPolicy(),
 	}
+	job.precedesAdd = h.needsJob
 	job.isRestored = h.agent != nil && markerOf(*h.agent).IsRestored
 	if time.Now().After(t.pruneAt) {
 		job.prunes = h.status.State == keylimestate.Attested

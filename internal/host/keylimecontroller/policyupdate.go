@@ -108,7 +108,7 @@ func (r *jobRun) read(ctx context.Context) error {
 	if len(wants) == 0 {
 		return nil
 	}
-	results, err := r.tenant.Resolve(ctx, packagecache.Request{Host: r.job.host, List: digest, Packages: wants})
+	results, err := r.resolve(ctx, packagecache.Request{Host: r.job.host, List: digest, Packages: wants})
 	if len(results) != len(wants) {
 		return fmt.Errorf("read the package cache: %w", err)
 	}
@@ -138,6 +138,9 @@ func (r *jobRun) update(ctx context.Context) error {
 	if r.builder.pending > 0 || r.listDigest == "" {
 		return r.updateAdditions(ctx)
 	}
+	if err := r.dropSpareKernels(); err != nil {
+		return err
+	}
 	if err := r.pruneIfDue(); err != nil {
 		return err
 	}
@@ -160,6 +163,9 @@ func (r *jobRun) update(ctx context.Context) error {
 	}
 	if answer.Stage == keylimestate.StageChecked && len(onHost) > 0 {
 		answer.Detail = fmt.Sprintf("the host has the package %s, which %s", onHost[0].Package, onHost[0].Reason.Describe())
+	}
+	if r.job.precedesAdd && r.result.mayLackKernel {
+		answer.Detail = describeLogError(r.hostLog.err)
 	}
 	// Such a policy is not stored until the host has passed the check, because its agent would be added with it.
 	mayStore := !answer.Assigned || answer.Stage == keylimestate.StageChecked
@@ -239,7 +245,7 @@ func (r *jobRun) check(ctx context.Context, policy allowlist.Policy, unresolved 
 		if r.job.previous.Stage == keylimestate.StageReboot {
 			answer.Stage = keylimestate.StageReboot
 		}
-		answer.Detail = "cannot read the IMA log: " + normalizeErrorText(withoutQuery(r.hostLog.err))
+		answer.Detail = describeLogError(r.hostLog.err)
 	default:
 		// The host must not use up the job's time, in which the policy still has to get the current additions.
 		ctx, cancel := context.WithTimeout(ctx, logTimeout)
@@ -253,11 +259,11 @@ func (r *jobRun) check(ctx context.Context, policy allowlist.Policy, unresolved 
 	return nil
 }
 
-// withoutQuery removes the nonce from an error's text, so that repeated failures have the same text.
-func withoutQuery(err error) string {
+// describeLogError removes the nonce from an error's text, so that repeated failures have the same text.
+func describeLogError(err error) string {
 	before, query, _ := strings.Cut(err.Error(), "?nonce=")
 	_, after, _ := strings.Cut(query, "ima_ml_entry=0")
-	return before + after
+	return "cannot read the IMA log: " + normalizeErrorText(before+after)
 }
 
 // store writes the policy, unless the verifier has it already.

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/packagelist"
 )
 
 // This file turns the results of [policyJob]s into answers, and selects each host's policy. policyschedule.go
@@ -173,6 +174,13 @@ func (p *poll) updateAnswer(h *hostState) {
 	}
 }
 
+// answerOf returns the answer to report for a host, with the facts that depend on no job.
+func (p *poll) answerOf(h *hostState) *keylimestate.Programs {
+	answer := h.progress.answer
+	answer.ListFormat = packagelist.Format
+	return answer.Bounded()
+}
+
 // finishedJob returns the result of a job that has ended before the poll listed the agents, or nil.
 func (t *hostProgress) finishedJob(pollStart time.Time) *jobResult {
 	if t.job == nil {
@@ -239,10 +247,11 @@ func (h *hostState) selectPolicy() string {
 }
 
 // isPolicyCurrent reports whether a job has just seen that the host's own policy is stored, and covers the
-// host's latest list.
+// host's latest list and its running kernel.
 func (h *hostState) isPolicyCurrent() bool {
 	t := h.progress
-	return t.fresh != nil && t.fresh.isComplete && h.ListDigest != "" && t.answer.List == h.ListDigest
+	isComplete := t.fresh != nil && t.fresh.isComplete && !t.fresh.mayLackKernel
+	return isComplete && h.ListDigest != "" && t.answer.List == h.ListDigest
 }
 
 func (h *hostState) getsOwnPolicy() bool { return h.progress != nil && h.policy == h.progress.policy }

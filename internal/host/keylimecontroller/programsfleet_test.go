@@ -49,6 +49,11 @@ func (m *memoryPackages) Resolve(_ context.Context, r packagecache.Request) (res
 		if !ok {
 			result = packagecache.Result{State: packagecache.Resolved, Programs: allowlist.List{program(id): true}}
 		}
+		if len(r.Kernels) > 0 && result.State == packagecache.Resolved {
+			var lines []byte
+			lines, _, result.Kernels = allowlist.LinesForKernels(result.Programs.Encode(), r.Kernels)
+			result.Programs, _ = allowlist.DecodeList(lines)
+		}
 		if result.State == packagecache.Pending {
 			err = m.resolveErr
 		}

@@ -24,7 +24,7 @@ const (
 	MaxDigests = 40_000
 	// maxDigestsRead limits the work for one request, including duplicates.
 	maxDigestsRead = 10 * MaxDigests
-	// skipsPerRead is the number of skipped digests that count as one. A server can have a hundred removed kernels.
+	// skipsPerRead is the number of skipped digests that count as one. A server can have a hundred unused kernels.
 	skipsPerRead = 10
 
 	errorRetryDelay   = 30 * time.Second
@@ -43,6 +43,8 @@ type Request struct {
 	Host     string
 	List     string // digest of the host's list; a new value makes the unit look for refused packages again
 	Packages []Want // those at the end are the first to exceed [MaxDigests]
+	// Kernels limits the modules in the results to these releases, unless it is empty. The cache keeps all modules.
+	Kernels []string `json:"-"`
 }
 
 // A Want is a package that a host has, or is about to install.
@@ -67,6 +69,7 @@ type Result struct {
 	State    State
 	Reason   keylimestate.RefusalReason // only for Refused
 	Programs allowlist.List             // only for Resolved; from all signed builds of the version
+	Kernels  []string                   // the releases of the package's modules; only with Request.Kernels
 }
 
 // A Client reads the cache, and asks the unit for the packages that the cache lacks. It is safe for
@@ -115,7 +118,7 @@ func (c *Client) resolve(ctx context.Context, request Request, results []Result)
 		last = answer{}
 	}
 	if isAnswered || hasAllBuilds {
-		if err := c.readResults(request.Packages, last, results); err != nil {
+		if err := c.readResults(request, last, results); err != nil {
 			return err
 		}
 	}
@@ -169,28 +172,28 @@ func (c *Client) lastAnswer(host string) (answer, error) {
 }
 
 // readResults fills in the results from the cache and from the unit's answer.
-func (c *Client) readResults(wants []Want, last answer, results []Result) error {
+func (c *Client) readResults(request Request, last answer, results []Result) error {
 	packages, err := c.openState(packagesDir)
 	if packages == nil {
 		return err
 	}
 	defer packages.Close()
 	var quota digestQuota
-	for i, want := range wants {
+	for i, want := range request.Packages {
 		if quota.isExceeded() {
 			results[i] = Result{State: Refused, Reason: keylimestate.RefusedLimit}
 			continue
 		}
-		cached, skipped, err := readWanted(packages, want)
+		cached, err := readWanted(packages, want, request.Kernels)
 		if err != nil {
 			return fmt.Errorf("read the programs of %s: %w", want.Package, err)
 		}
-		quota.read += len(cached.programs) + skipped/skipsPerRead
+		quota.read += len(cached.programs) + cached.skipped/skipsPerRead
 		mayLackBuild := last.Failed[i] && want.SHA256 == ""
 		switch {
 		case cached.covers(want) && !mayLackBuild:
 			markUsed(packages, digest(want.Package))
-			results[i] = quota.admit(cached.programs)
+			results[i] = quota.admit(cached)
 		case last.Refused[i] != "":
 			results[i] = Result{State: Refused, Reason: knownReason(last.Refused[i])}
 		}
@@ -218,15 +221,15 @@ func (q *digestQuota) isExceeded() bool {
 }
 
 // admit returns the result for a package that is in the cache.
-func (q *digestQuota) admit(programs allowlist.List) Result {
+func (q *digestQuota) admit(cached excerpt) Result {
 	if q.distinct == nil {
 		q.distinct = allowlist.List{}
 	}
-	maps.Copy(q.distinct, programs)
+	maps.Copy(q.distinct, cached.programs)
 	if q.isExceeded() {
 		return Result{State: Refused, Reason: keylimestate.RefusedLimit}
 	}
-	return Result{State: Resolved, Programs: programs}
+	return Result{State: Resolved, Programs: cached.programs, Kernels: cached.kernels}
 }
 
 // markUsed postpones the expiry of one of the unit's files. It changes the file's time at most once a day.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
+	"funlab.casa/omen/internal/testutil/aptrepo"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -117,6 +118,38 @@ func TestDigestsAreLimited(t *testing.T) {
 	}
 	if stateAfter(tooMany, removed) != Resolved { // as large as a hundred kernels
 		t.Error("removed kernels block every installation")
+	}
+}
+
+func TestCacheKeepsKernelsThatResultsLeaveOut(t *testing.T) {
+	const kernels, modules = 30, 4241 // as in Debian 13
+	f := newFixture(t)
+	request := Request{Host: "web", Kernels: []string{"6.12.7"}}
+	for i := range kernels {
+		request.Packages = append(request.Packages, Want{Package: f.repo.Add(t, aptrepo.Package{Name: fmt.Sprint("linux-", i)}).Package})
+	}
+	f.repo.Publish(t)
+	must.Get(f.resolve("web", request.Packages...))(t)
+	for i, want := range request.Packages {
+		programs := allowlist.List{entry(fmt.Sprint("/boot/vmlinuz-6.12.", i), ""): true}
+		for module := range modules {
+			programs[entry(fmt.Sprintf("/usr/lib/modules/6.12.%d/kernel/%d.ko.xz", i, module), "")] = true
+		}
+		must.OK(t, os.WriteFile(f.recordPath(want), record{builds: []string{"0"}, programs: programs}.encode(), 0o600))
+		must.OK(t, os.Chtimes(f.recordPath(want), time.Time{}, time.Now().Add(-packageLifetime-time.Hour)))
+	}
+	for _, running := range []int{7, 20} {
+		request.Kernels = []string{fmt.Sprint("6.12.", running)}
+		for i, result := range must.Get(f.client.Resolve(t.Context(), request))(t) {
+			want := 1
+			if i == running {
+				want += modules
+			}
+			if result.State != Resolved || len(result.Programs) != want || !slices.Equal(result.Kernels, []string{fmt.Sprint("6.12.", i)}) {
+				t.Fatalf("kernel %d: state %d, %d programs, releases %q", i, result.State, len(result.Programs), result.Kernels)
+			}
+		}
+		must.OK(t, f.fetcher.Run(t.Context())) // deletes what has expired
 	}
 }
 

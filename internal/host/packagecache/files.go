@@ -106,14 +106,26 @@ func readRecord(packages *safefs.Dir, want Want) (record, error) {
 	return decodeRecord(builds, list), err
 }
 
-// readWanted is like [readRecord], but skips the programs that the host has removed, and returns their number.
-func readWanted(packages *safefs.Dir, want Want) (wanted record, skipped int, err error) {
+// An excerpt is the part of a record that a host can run.
+type excerpt struct {
+	record
+	skipped int      // number of the other programs
+	kernels []string // see [Result.Kernels]
+}
+
+// readWanted is like [readRecord], but skips the programs that the host has removed, and the modules of other
+// kernels than those of [Request.Kernels].
+func readWanted(packages *safefs.Dir, want Want, kernels []string) (wanted excerpt, err error) {
 	content, err := readFile(packages, digest(want.Package))
 	builds, list, _ := bytes.Cut(content, []byte("\n"))
-	if want.ConfigFiles {
-		list, skipped = allowlist.SurvivingLines(list)
+	switch {
+	case want.ConfigFiles:
+		list, wanted.skipped = allowlist.SurvivingLines(list)
+	case len(kernels) > 0:
+		list, wanted.skipped, wanted.kernels = allowlist.LinesForKernels(list, kernels)
 	}
-	return decodeRecord(builds, list), skipped, err
+	wanted.record = decodeRecord(builds, list)
+	return wanted, err
 }
 
 func decodeRecord(builds, list []byte) record {

@@ -46,15 +46,20 @@ const (
 )
 
 // SurvivingLines returns the lines of an encoded list whose programs stay on a host until their package is purged,
-// and the number of the other lines. It keeps a malformed line, so that [DecodeList] reports it.
+// and the number of the other lines.
 func SurvivingLines(list []byte) (kept []byte, skipped int) {
+	return filterLines(list, survivesRemoval)
+}
+
+// filterLines also keeps a malformed line, so that [DecodeList] reports it.
+func filterLines(list []byte, keep func(name string) bool) (kept []byte, skipped int) {
 	for line := range strings.Lines(string(list)) {
 		line, isComplete := strings.CutSuffix(line, "\n")
 		_, name, hasName := strings.Cut(line, "  ")
 		switch {
 		case !isComplete:
 			kept = append(kept, line...)
-		case !hasName || survivesRemoval(name):
+		case !hasName || keep(name):
 			kept = append(kept, line+"\n"...)
 		default:
 			skipped++

@@ -106,6 +106,8 @@ type Programs struct {
 	List string `json:"list,omitempty"`
 	// Additions is the digest of the additions that the host's stored policy has.
 	Additions string `json:"additions,omitempty"`
+	// ListFormat is the controller's [packagelist.Format]. An earlier controller does not report it.
+	ListFormat int `json:"list_format,omitempty"`
 
 	Refused      []Refusal `json:"refused,omitempty"` // the first of RefusedCount
 	RefusedCount int       `json:"refused_count,omitempty"`
@@ -190,6 +192,7 @@ func (p *Programs) check() error {
 		"detail":        len(p.Detail) <= MaxTextLength,
 		"list":          emptyOrValid(p.List, digestPattern.MatchString),
 		"additions":     emptyOrValid(p.Additions, digestPattern.MatchString),
+		"list_format":   p.ListFormat >= 0,
 		"refused":       len(p.Refused) <= MaxListed && !slices.ContainsFunc(p.Refused, Refusal.isInvalid),
 		"refused_count": p.RefusedCount >= len(p.Refused),
 		"paths":         len(p.Paths) <= MaxListed,

@@ -12,6 +12,10 @@ import (
 	"time"
 )
 
+// Format counts the extensions of the text. An earlier controller rejects a list with a heading that it does not
+// know, so a host leaves out List.Kernel until an answer has named this format.
+const Format = 2
+
 // Limits of a list.
 const (
 	MaxLines      = 5000      // lines of the text, including its headings
@@ -34,6 +38,8 @@ type List struct {
 	Ready bool
 	// Partial is set if Installed omits the versions that Incoming replaces, because the list would be too long.
 	Partial bool
+	// Kernel is the release of the running kernel. If it is empty, the host's policy has all of its kernels.
+	Kernel string
 
 	Installed   []Package
 	ConfigFiles []Package // removed but not purged, so that their files in /etc and their postrm remain
@@ -110,6 +116,9 @@ func (d Diversion) IsCompact() bool {
 func ValidPath(name string) bool {
 	return len(name) <= MaxPathLength && path.IsAbs(name) && path.Clean(name) == name && !strings.Contains(name, "\x00")
 }
+
+// ValidKernel reports whether a list may name the release of a kernel.
+func ValidKernel(release string) bool { return isWord(release, alphanumeric, ".+~_-") }
 
 // validName also accepts an underscore, which Debian's policy forbids but dpkg installs.
 func validName(name string) bool { return isWord(name, lowerOrDigit, "+._-") }

@@ -18,6 +18,7 @@ const (
 	timeHeading        = "[time]"
 	readyHeading       = "[ready]"   // has no lines
 	partialHeading     = "[partial]" // has no lines
+	kernelHeading      = "[kernel]"
 	installedHeading   = "[installed]"
 	configFilesHeading = "[config-files]"
 	incomingHeading    = "[incoming]"
@@ -41,6 +42,9 @@ func (l List) String() string {
 	}
 	if l.Partial {
 		text += partialHeading + "\n"
+	}
+	if l.Kernel != "" {
+		text += kernelHeading + "\n" + l.Kernel + "\n"
 	}
 	text += section(installedHeading, l.Installed, Package.String) +
 		section(configFilesHeading, l.ConfigFiles, Package.String) +
@@ -130,6 +134,9 @@ func (l *List) add(heading, line string) bool {
 	switch heading {
 	case timeHeading:
 		return l.Time.UnmarshalText([]byte(line)) == nil
+	case kernelHeading:
+		l.Kernel = line
+		return ValidKernel(line)
 	case installedHeading:
 		p := parsePackage(line)
 		l.Installed = append(l.Installed, p)

@@ -54,6 +54,15 @@ func TestParseReturnsEveryField(t *testing.T) {
 	}
 }
 
+func TestKernelIsOneValidRelease(t *testing.T) {
+	for release, isValid := range map[string]bool{"6.12.57+deb13-cloud-amd64": true, "../6.1": false, "6.1 x": false, "6.1\n6.2": false} {
+		list, err := Parse(List{Kernel: release}.String())
+		if (err == nil) != isValid || (isValid && list.Kernel != release) {
+			t.Errorf("%q: got %+v, %v", release, list, err)
+		}
+	}
+}
+
 func TestTextIgnoresOrderAndDuplicates(t *testing.T) {
 	list := exampleList()
 	slices.Reverse(list.Installed)
