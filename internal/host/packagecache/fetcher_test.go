@@ -330,6 +330,10 @@ func TestHostsOwnAptSetupIsUsed(t *testing.T) {
 			requirePassword(f)
 			f.write("/etc/apt/auth.conf.d/test.conf", "machine "+f.repo.URL+" login omen password s@cret")
 		},
+		"password of Ubuntu Pro": func(f *fixture) {
+			requirePassword(f)
+			f.write("/etc/apt/auth.conf.d/90ubuntu-advantage", "machine "+f.repo.URL+"/ login omen password s@cret  # ubuntu-pro-client\n")
+		},
 		"password in URL": func(f *fixture) {
 			requirePassword(f)
 			useURL(f, strings.Replace(f.repo.URL, "://", "://omen:s%40cret@", 1))

@@ -37,7 +37,7 @@ func readAptConfig(root string) (aptConfig, error) {
 	if err != nil {
 		return aptConfig{}, err
 	}
-	auth, err := readParts(root, "/etc/apt/auth.conf", []string{"/etc/apt/auth.conf.d"}, ".conf")
+	auth, err := readParts(root, "/etc/apt/auth.conf", []string{"/etc/apt/auth.conf.d"}, "", ".conf")
 	if err != nil {
 		return aptConfig{}, err
 	}
