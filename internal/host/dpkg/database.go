@@ -8,6 +8,7 @@
 package dpkg
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -53,15 +54,15 @@ func run(ctx context.Context, program string, args ...string) (string, error) {
 	return string(output), err
 }
 
-const packageFormat = "${Package} ${Architecture} ${Version}"
+const packageFormat = "${Package} ${Architecture} ${Version} ${Architecture-Variant}"
 
 // parsePackage parses the output of packageFormat. It reports whether a list can name the package.
 func parsePackage(text string) (packagelist.Package, bool) {
 	fields := strings.Split(text, " ")
-	if len(fields) != 3 {
+	if len(fields) != 4 {
 		return packagelist.Package{}, false
 	}
-	p := packagelist.Package{Name: fields[0], Architecture: fields[1], Version: fields[2]}
+	p := packagelist.Package{Name: fields[0], Architecture: cmp.Or(fields[3], fields[1]), Version: fields[2]}
 	return p, p.IsValid()
 }
 

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/internal/shared/packagelist"
+	"funlab.casa/omen/internal/testutil/aptrepo"
 	"funlab.casa/omen/internal/testutil/dpkgtest"
 	"funlab.casa/omen/internal/testutil/must"
 )
@@ -42,6 +43,23 @@ func TestListNamesPackagesByStateAndDiversions(t *testing.T) {
 	root.Write("/var/lib/dpkg/status", "damaged", 0o644)
 	if _, err := system.List(t.Context()); err == nil {
 		t.Error("a damaged database counts as empty")
+	}
+}
+
+func TestVariantTakesPlaceOfArchitecture(t *testing.T) {
+	root := dpkgtest.NewRoot(t, t.TempDir())
+	system := System{Root: root.Dir}
+	file := aptrepo.Package{Name: "tool", Architecture: "amd64", Variant: "amd64v3", Files: map[string]string{"/usr/bin/tool": "v3"}}.Build(t, t.TempDir())
+	root.Run("dpkg", "--force-architecture", "-i", file)
+	want := packagelist.Package{Name: "tool", Architecture: "amd64v3", Version: "1"}
+	if got := must.Get(system.List(t.Context()))(t).Installed; !slices.Equal(got, []packagelist.Package{want}) {
+		t.Errorf("the list has %v", got)
+	}
+	if got := must.Get(Describe(t.Context(), file))(t); got.Package != want {
+		t.Errorf("the file is %v", got)
+	}
+	if got := must.Get(system.Strays(t.Context()))(t); len(got) > 0 {
+		t.Errorf("the strays are %q", got)
 	}
 }
 
@@ -149,8 +167,8 @@ func TestParseCommandLine(t *testing.T) {
 // Whatever dpkg's database and apt's cache contain, OpenBao must accept the list.
 func FuzzParsersReturnValidList(f *testing.F) {
 	for _, seed := range []string{
-		"installed tar amd64 1.35\nconfig-files old all 1\nnot-installed gone  \n", "/a\n/b c\n:\n/d\n/e\nowner\n", "tar_1%3a1.35_amd64.deb",
-		"tar amd64 1\n /.\n /bin/tar\n", " /etc/a b 0123 obsolete\n", "??5?????? c /etc/a\nmissing     /b\n", "0123  usr/bin/a\n",
+		"installed tar amd64 1.35 amd64v3\nconfig-files old all 1 \nnot-installed gone   \n", "/a\n/b c\n:\n/d\n/e\nowner\n", "tar_1%3a1.35_amd64.deb",
+		"tar amd64 1 \n /.\n /bin/tar\n", " /etc/a b 0123 obsolete\n", "??5?????? c /etc/a\nmissing     /b\n", "0123  usr/bin/a\n",
 	} {
 		f.Add(seed)
 	}

@@ -4,6 +4,7 @@ package packagecache
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -136,7 +137,7 @@ func parseIndex(r io.Reader, found func(packagelist.Package, build)) error {
 
 type indexStanza struct {
 	packagelist.File
-	filename, size string
+	variant, filename, size string
 }
 
 // addLine ignores the further lines of a field, because they start with white space.
@@ -148,6 +149,8 @@ func (s *indexStanza) addLine(line string) {
 		s.Name = value
 	case "architecture":
 		s.Architecture = value
+	case "architecture-variant":
+		s.variant = value
 	case "version":
 		s.Version = allowlist.InstalledVersion(value)
 	case "sha256":
@@ -160,6 +163,7 @@ func (s *indexStanza) addLine(line string) {
 }
 
 func (s *indexStanza) finish(found func(packagelist.Package, build)) {
+	s.Architecture = cmp.Or(s.variant, s.Architecture)
 	size, err := strconv.ParseInt(s.size, 10, 64)
 	if err == nil && size > 0 && s.filename != "" && s.IsValid() {
 		found(s.Package, build{filename: s.filename, sha256: s.SHA256, size: size})

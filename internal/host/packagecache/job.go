@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// A host can make the unit download indexes only for Debian's architectures, and only for a few at a time.
-	architectures    = "amd64 arm64 armel armhf i386 loong64 mips64el mipsel ppc64el riscv64 s390x"
+	// A host can make the unit download indexes only for the architectures of Debian and Ubuntu, and only for a few at a time.
+	architectures    = "amd64 amd64v3 arm64 armel armhf i386 loong64 mips64el mipsel ppc64el riscv64 s390x"
 	maxArchitectures = 3
 
 	maxDailyDownload = 4 << 30 // bytes for each host

@@ -94,6 +94,7 @@ func TestExampleSourcesAreValid(t *testing.T) {
 	for _, test := range []struct{ file, architecture, want, unwanted string }{
 		{"debian.sources", "arm64", "debian-security/dists/trixie-security/main/binary-arm64/", "binary-amd64"},
 		{"ubuntu.sources", "amd64", "archive.ubuntu.com/ubuntu/dists/noble/main/binary-amd64/", "ports/dists/noble/main/binary-amd64"},
+		{"ubuntu.sources", "amd64v3", "archive.ubuntu.com/ubuntu/dists/noble/main/binary-amd64v3/", "ports/dists/noble/main/binary-amd64v3"},
 		{"ubuntu.sources", "arm64", "ubuntu-ports/dists/noble/main/binary-arm64/", "/ubuntu/dists/noble/main/binary-arm64"},
 	} {
 		text := must.Get(os.ReadFile(filepath.Join("../../../dist/package-sources", test.file)))(t)

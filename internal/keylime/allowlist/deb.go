@@ -4,6 +4,7 @@ package allowlist
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -21,7 +22,7 @@ const maxControlSize = 4 << 20
 
 // Deb describes a .deb file.
 type Deb struct {
-	Name, Architecture, Version string
+	Name, Architecture, Version string // a variant, such as amd64v3, takes the place of the architecture
 
 	Programs List // including the maintainer scripts, and the copies that those scripts make
 
@@ -80,14 +81,14 @@ func (d *Deb) readControlArchive(archive io.Reader) error {
 		return err
 	}
 	d.Name = strings.ToLower(fields["package"])
-	d.Architecture = fields["architecture"]
+	d.Architecture = cmp.Or(fields["architecture-variant"], fields["architecture"])
 	d.Version = InstalledVersion(fields["version"])
 	if d.Name == "" || d.Architecture == "" {
 		return errors.New("the package has no name or no architecture")
 	}
 	d.installedName = d.Name
 	if strings.EqualFold(fields["multi-arch"], "same") {
-		d.installedName += ":" + d.Architecture
+		d.installedName += ":" + fields["architecture"]
 	}
 	return nil
 }

@@ -76,6 +76,14 @@ func TestDebIsIdentifiedAsDpkgListsIt(t *testing.T) {
 	}
 }
 
+func TestVariantNamesPackageButNotItsScripts(t *testing.T) {
+	file := buildDeb(t, "Package: tool\nVersion: 1\nArchitecture: amd64\nArchitecture-Variant: amd64v3\nMulti-Arch: same\n", "DEBIAN/postinst")
+	deb := must.Get(ReadDeb(t.Context(), file, MergedUsr))(t)
+	if paths := sortedPaths(deb.Programs); deb.Architecture != "amd64v3" || !slices.Contains(paths, "/var/lib/dpkg/info/tool:amd64.postinst") {
+		t.Errorf("got %s with %q", deb.Architecture, paths)
+	}
+}
+
 func TestOnlyConfigurationStateAndPostrmSurviveRemoval(t *testing.T) {
 	file := buildDeb(t, "Package: tool\nVersion: 1\nArchitecture: amd64\nMulti-Arch: same\n",
 		"DEBIAN/config", "DEBIAN/postinst", "DEBIAN/postrm", "etc/cron.weekly/tool", "usr/bin/tool.postrm", "usr/etc/tool", "var/cache/tool")

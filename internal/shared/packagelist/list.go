@@ -54,7 +54,7 @@ type List struct {
 // Package identifies one version of a binary package.
 type Package struct {
 	Name         string `json:"name"`
-	Architecture string `json:"architecture"`
+	Architecture string `json:"architecture"` // or its variant, such as Ubuntu's amd64v3, as in the names of apt's files
 	Version      string `json:"version"`
 }
 

@@ -8,11 +8,13 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,6 +31,8 @@ type Package struct {
 	Name         string
 	Version      string            // 1 by default
 	Architecture string            // all by default
+	Variant      string            // of the architecture, such as amd64v3
+	Fields       string            // further lines of its entry in the index
 	Files        map[string]string // executable files by absolute path; maintainer scripts are in /DEBIAN
 }
 
@@ -39,7 +43,7 @@ func (p Package) Build(t testing.TB, dir string) (path string) {
 	for name, content := range p.Files {
 		writeFile(t, filepath.Join(tree, name), content, 0o755)
 	}
-	writeFile(t, tree+"/DEBIAN/control", control(p.id())+"Maintainer: Test <test@example.test>\nDescription: test\n", 0o644)
+	writeFile(t, tree+"/DEBIAN/control", p.control()+"Maintainer: Test <test@example.test>\nDescription: test\n", 0o644)
 	must.OK(t, os.Chmod(tree+"/DEBIAN", 0o755))
 	path = filepath.Join(dir, strings.ReplaceAll(p.id().String(), " ", "_")+".deb")
 	run(t, "", "dpkg-deb", "--root-owner-group", "-Zgzip", "-z1", "--build", tree, path)
@@ -47,11 +51,15 @@ func (p Package) Build(t testing.TB, dir string) (path string) {
 }
 
 func (p Package) id() packagelist.Package {
-	return packagelist.Package{Name: p.Name, Architecture: cmp.Or(p.Architecture, "all"), Version: cmp.Or(p.Version, "1")}
+	return packagelist.Package{Name: p.Name, Architecture: cmp.Or(p.Variant, p.Architecture, "all"), Version: cmp.Or(p.Version, "1")}
 }
 
-func control(p packagelist.Package) string {
-	return fmt.Sprintf("Package: %s\nArchitecture: %s\nVersion: %s\n", p.Name, p.Architecture, p.Version)
+func (p Package) control() string {
+	text := fmt.Sprintf("Package: %s\nArchitecture: %s\nVersion: %s\n", p.Name, cmp.Or(p.Architecture, "all"), p.id().Version)
+	if p.Variant != "" {
+		text += "Architecture-Variant: " + p.Variant + "\n"
+	}
+	return text
 }
 
 // A Repository is a flat apt repository with its own signing key.
@@ -122,15 +130,20 @@ func (r *Repository) Updates() int { return int(r.updates.Load()) }
 // Add builds a package, which [Repository.Publish] will list.
 func (r *Repository) Add(t testing.TB, p Package) packagelist.File {
 	t.Helper()
-	return r.AddFile(t, p.id(), filepath.Base(p.Build(t, r.Dir)))
+	return r.add(t, p, filepath.Base(p.Build(t, r.Dir)))
 }
 
 // AddFile is like [Repository.Add] for a file that is already in Dir.
 func (r *Repository) AddFile(t testing.TB, p packagelist.Package, name string) packagelist.File {
 	t.Helper()
+	return r.add(t, Package{Name: p.Name, Architecture: p.Architecture, Version: p.Version}, name)
+}
+
+func (r *Repository) add(t testing.TB, p Package, name string) packagelist.File {
+	t.Helper()
 	content := must.Get(os.ReadFile(filepath.Join(r.Dir, name)))(t)
-	file := packagelist.File{Package: p, SHA256: fmt.Sprintf("%x", sha256.Sum256(content))}
-	r.stanzas[p] = control(p) + fmt.Sprintf("Filename: %s\nSize: %d\nSHA256: %s\nDescription: test\n\n", name, len(content), file.SHA256)
+	file := packagelist.File{Package: p.id(), SHA256: fmt.Sprintf("%x", sha256.Sum256(content))}
+	r.stanzas[p.id()] = p.control() + p.Fields + fmt.Sprintf("Filename: %s\nSize: %d\nSHA256: %s\nDescription: test\n\n", name, len(content), file.SHA256)
 	return file
 }
 
@@ -140,14 +153,33 @@ func (r *Repository) Remove(p packagelist.Package) { delete(r.stanzas, p) }
 // Publish writes and signs the index.
 func (r *Repository) Publish(t testing.TB) {
 	t.Helper()
-	var index strings.Builder
-	for _, stanza := range r.stanzas {
-		index.WriteString(stanza)
+	r.sign(t, r.Dir, "", map[string]string{"Packages": strings.Join(slices.Collect(maps.Values(r.stanzas)), "")})
+}
+
+// PublishSuite writes and signs the suite "stable", which has an index for each architecture and variant. It
+// returns the suite's entry for a .sources file.
+func (r *Repository) PublishSuite(t testing.TB) (source string) {
+	t.Helper()
+	indexes := map[string]string{}
+	architectures := map[string]bool{}
+	for p, stanza := range r.stanzas {
+		indexes["main/binary-"+p.Architecture+"/Packages"] += stanza
+		architectures[p.Architecture] = true
 	}
-	writeFile(t, r.Dir+"/Packages", index.String(), 0o644)
-	date := time.Now().UTC().Format(time.RFC1123)
-	release := fmt.Sprintf("Date: %s\nSHA256:\n %x %d Packages\n", date, sha256.Sum256([]byte(index.String())), index.Len())
-	writeFile(t, r.Dir+"/InRelease", r.gpg(t, release, "--clearsign"), 0o644)
+	fields := "Suite: stable\nComponents: main\nArchitectures: " + strings.Join(slices.Sorted(maps.Keys(architectures)), " ") + "\n"
+	r.sign(t, r.Dir+"/dists/stable", fields, indexes)
+	return strings.Replace(r.Source(), "Suites: ./", "Suites: stable\nComponents: main", 1)
+}
+
+// sign writes the indexes below dir, and a Release file that starts with fields.
+func (r *Repository) sign(t testing.TB, dir, fields string, indexes map[string]string) {
+	t.Helper()
+	release := fields + "Date: " + time.Now().UTC().Format(time.RFC1123) + "\nSHA256:\n"
+	for name, index := range indexes {
+		writeFile(t, dir+"/"+name, index, 0o644)
+		release += fmt.Sprintf(" %x %d %s\n", sha256.Sum256([]byte(index)), len(index), name)
+	}
+	writeFile(t, dir+"/InRelease", r.gpg(t, release, "--clearsign"), 0o644)
 }
 
 // Source returns the repository's entry for a .sources file.
