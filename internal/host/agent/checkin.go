@@ -30,7 +30,7 @@ func (a *Agent) queueReport(s *State) {
 	last := s.saved.Reported
 	var r *report.Report
 	if s.RecheckSoon {
-		r = withNewProgramsState(last.Report, s.programs)
+		r = withNewProgramsState(last.Report, s.programs, s.imaGap)
 	} else {
 		r = a.buildReport(s)
 	}
@@ -43,12 +43,16 @@ func (a *Agent) queueReport(s *State) {
 
 // withNewProgramsState returns a copy of r with the given state, or nil if that state is unknown or no news.
 // The Keylime agent starts late after a boot, and "omen status" must not ask for another reboot meanwhile.
-func withNewProgramsState(r *report.Report, state report.ProgramsState) *report.Report {
-	if r == nil || state == "" || state == r.Programs {
+func withNewProgramsState(r *report.Report, state report.ProgramsState, gap report.IMAGap) *report.Report {
+	if r == nil || state == "" {
+		return nil
+	}
+	if state == r.Programs && gap == r.IMAGap {
 		return nil
 	}
 	changed := *r
 	changed.Programs = state
+	changed.IMAGap = gap
 	return &changed
 }
 

@@ -109,6 +109,21 @@ func TestRefusedInstallationIsReportedUntilSettingEnds(t *testing.T) {
 	}
 }
 
+func TestExemptionOfIMAPolicyIsReportedUntilReboot(t *testing.T) {
+	f, server := newAptHost(t)
+	server.programs = keylimestate.NoList
+	for _, dir := range []string{"/etc/ima", "/sys/kernel/security/ima", "/run/omen-agent"} {
+		must.OK(t, os.MkdirAll(f.root()+dir, 0o700))
+	}
+	writePrivateFile(t, f.root()+"/sys/kernel/security/ima/ascii_runtime_measurements", "10 00 ima-ng sha256:02 /usr/bin/dash\n")
+	for _, exemption := range []string{"dont_measure fsname=tmpfs\n", ""} {
+		writePrivateFile(t, f.root()+"/etc/ima/ima-policy", exemption+"measure func=BPRM_CHECK\n")
+		if gap := must.Get(f.Report(t.Context()))(t).IMAGap; gap.Rule != "dont_measure fsname=tmpfs" {
+			t.Errorf("with %q, the report has %+v", exemption, gap)
+		}
+	}
+}
+
 func TestUnsentListIsReported(t *testing.T) {
 	f, server := newAptHost(t)
 	server.programs = keylimestate.NoList

@@ -86,7 +86,21 @@ func (a *Agent) observeProgramFiles(ctx context.Context, s *State) (err error) {
 		}
 		return states[0].Active, err
 	})
+	if s.programs == report.ProgramsMeasured || s.programs == report.ProgramsSitePolicy {
+		s.imaGap = a.observeIMAGap()
+	}
 	return err
+}
+
+func (a *Agent) observeIMAGap() report.IMAGap {
+	gap := programfiles.FindGap(a.root())
+	if a.tpm.LookOnly {
+		return gap
+	}
+	if err := programfiles.RecordGap(a.root(), gap); err != nil {
+		a.log.Debug("cannot record what the IMA policy exempts", "error", err)
+	}
+	return gap
 }
 
 func (s *State) assessProgramFiles(f *facts) {

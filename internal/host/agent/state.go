@@ -42,6 +42,7 @@ type State struct {
 	saved       *stateFile
 	history     history
 	programs    report.ProgramsState // set by an assessment
+	imaGap      report.IMAGap        // set with programs
 	notes       []string             // kinds; see [State.note]
 	backup      *report.Backup       // set by an assessment
 	systemTrust *systemtrust.Status  // nil on a host that does not use the system trust store

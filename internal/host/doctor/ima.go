@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -11,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"funlab.casa/omen/install"
+	"funlab.casa/omen/internal/host/programfiles"
+	"funlab.casa/omen/internal/shared/report"
 )
 
 const (
@@ -27,6 +30,7 @@ const (
 		`see "Sign the IMA policy" in the manual (reference/runtime-policies.md). This shows whether the kernel has refused it:` + "\n" +
 		"systemctl status --no-pager omen-ima-policy.service"
 	riskyIMAPolicyHint = "a policy in " + omenIMAPolicy + ` is loaded a little later, but never stops the boot. See "Measure programs" in the manual (reference/runtime-policies.md)`
+	imaGapHint         = `the policy must measure programs in tmpfs, and a change needs a reboot. See "Use your own IMA policy" in the manual (reference/runtime-policies.md)`
 	imaHashHint        = "add ima_hash=sha256 to the kernel's command line, and reboot. " +
 		`If the host has boot = "signed", first add that option to its boot_options in fleet.toml. ` +
 		`With boot = "enforce", accept the new boot state afterwards`
@@ -72,7 +76,18 @@ func checkIMALog(env *checkEnv, agent *install.AgentSurvey) []Result {
 	case summary.otherHash != "":
 		return warningResult("", imaHashHint, "IMA measures programs with %q, but a runtime policy from Omen lists SHA-256 digests", summary.otherHash)
 	}
+	if gap := findIMAGap(env); gap.Kind == report.GapTmpfs {
+		return warningResult(gap.File, imaGapHint, "IMA does not measure all programs in tmpfs, where every user can create them (rule: %q)", cmp.Or(gap.Rule, "none matches"))
+	}
 	return okResult("", "IMA measures programs, and none of omen-agent's changing files")
+}
+
+// findIMAGap evaluates the policy only for attest_programs. With a named policy, the site has chosen what to measure.
+func findIMAGap(env *checkEnv) report.IMAGap {
+	if root := env.hostPath("/"); programfiles.HasHooks(root) {
+		return programfiles.FindGap(root)
+	}
+	return report.IMAGap{}
 }
 
 // explainMissingPrograms distinguishes a missing policy from a policy that the kernel has not loaded.

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/host/programfiles"
 	"funlab.casa/omen/internal/keylime"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
@@ -51,6 +52,12 @@ var imaCheckTests = map[string]func(*testing.T){
 		h.wantResult(check, Warning, "systemd will stop the boot")
 		must.OK(t, os.Rename(h.root+systemdIMAPolicy, h.root+omenIMAPolicy))
 		h.wantOK(check)
+
+		h.writeFile(omenIMAPolicy[1:], "dont_measure fsname=tmpfs\nmeasure func=BPRM_CHECK\n", 0o644)
+		h.wantOK(check)
+		h.writeFile(programfiles.AptHookFile[1:], programfiles.AptHook, 0o644)
+		h.writeFile(programfiles.DpkgHookFile[1:], programfiles.DpkgHook, 0o644)
+		h.wantResult(check, Warning, `"dont_measure fsname=tmpfs"`)
 
 		h.writeFile("var/log/ima", imaLog(), 0o440)
 		h.wantResult(check, Warning, "installed, but has not been loaded")

@@ -25,8 +25,9 @@ const unreadableAdditions = "unreadable"
 type additionsTracker map[string]additionsVersion
 
 type additionsVersion struct {
-	digest string // empty until the verifier has responded
-	readAt time.Time
+	digest          string                        // empty until the verifier has responded
+	publicExclusion *keylimestate.PublicExclusion // nil unless the additions were readable
+	readAt          time.Time
 }
 
 // refreshAdditions reads the additions that are new to the controller. Of the others, it occasionally reads
@@ -54,7 +55,9 @@ func (p *poll) readAdditionsVersion(ctx context.Context, name string) additionsV
 	additions, err := readAdditions(ctx, p.keylime.verifier, name)
 	switch {
 	case err == nil:
-		return additionsVersion{digest: additions.Digest(), readAt: time.Now()}
+		exclusion := new(keylimestate.PublicExclusion)
+		exclusion.Pattern, exclusion.Prefix = additions.PublicExclusion()
+		return additionsVersion{digest: additions.Digest(), publicExclusion: exclusion, readAt: time.Now()}
 	case errors.As(err, new(obstacleError)):
 		return additionsVersion{digest: unreadableAdditions, readAt: time.Now()}
 	}

@@ -178,6 +178,14 @@ func (p *poll) updateAnswer(h *hostState) {
 func (p *poll) answerOf(h *hostState) *keylimestate.Programs {
 	answer := h.progress.answer
 	answer.ListFormat = packagelist.Format
+	if h.Programs != nil {
+		answer.PublicExclusion = h.Programs.PublicExclusion
+	}
+	// The host's policy keeps an exclusion until it has the additions that lack it.
+	additions := p.programs.additions[h.Settings.Additions()]
+	if additions.publicExclusion != nil && additions.digest == answer.Additions {
+		answer.PublicExclusion = *additions.publicExclusion
+	}
 	return answer.Bounded()
 }
 

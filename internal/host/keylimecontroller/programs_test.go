@@ -388,6 +388,51 @@ func TestUnreadableAdditionsLeaveAssignedHostAsItIs(t *testing.T) {
 	}
 }
 
+func TestAnswerNamesPublicExclusionAndUpdatesGoOn(t *testing.T) {
+	f := newCheckedFleet(t)
+	for i, want := range []keylimestate.PublicExclusion{
+		{Pattern: "/tmp/.*", Prefix: "/tmp/"}, {Pattern: `/tmp/sqlite-\w+\.so$`}, {Pattern: ".*", Prefix: "/tmp/"},
+		{Pattern: "/dev", Prefix: "/dev/shm/"}, {Pattern: `/run/user/\d+/`, Prefix: "/run/user/"}, {Pattern: "(?!/usr)"}, {Pattern: "/srv/"},
+	} {
+		f.RuntimePolicies[keylimestate.LocalPolicy] = fmt.Sprintf(`{"excludes": [%q]}`, want.Pattern)
+		f.apply("reload")
+		f.send(packagelist.List{Installed: packages("ls=1"), Incoming: incoming(fmt.Sprint("sh=", i))})
+		f.settle()
+		f.checkAssigned()
+		if want.Prefix == "" && want.Pattern != "(?!/usr)" {
+			want.Pattern = ""
+		}
+		if got := f.web().Programs.PublicExclusion; got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
+func TestPublicExclusionIsReportedWhileHostsPolicyHasIt(t *testing.T) {
+	f := newCheckedFleet(t)
+	for _, additions := range []string{`{"excludes": ["/tmp/"]}`, signedPolicy} {
+		f.RuntimePolicies[keylimestate.LocalPolicy] = additions
+		f.apply("restart")
+		f.settle()
+		if got := f.web().Programs.PublicExclusion.Pattern; got != "/tmp/" {
+			t.Errorf("with %s: got %q", additions, got)
+		}
+	}
+}
+
+func TestLogThatStaysUnreadableNoLongerCounts(t *testing.T) {
+	f := newCheckedFleet(t)
+	failRequest("GET agent/quotes/integrity")(f)
+	clear(f.controller.imaInspectedAt)
+	for _, want := range []keylimestate.IMALog{keylimestate.IMAHasPrograms, keylimestate.IMAUnreadable} {
+		f.poll()
+		if got := f.web().Status.IMA; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		f.controller.imaUnreadableSince["web"] = time.Now().Add(-imaGracePeriod)
+	}
+}
+
 func TestCopyFollowsAdditions(t *testing.T) {
 	f := newCheckedFleet(t)
 	f.results["sh=1"] = pending // the cache is lost

@@ -21,9 +21,11 @@ import (
 const PolicyUnit = "omen-ima-policy.service"
 
 const (
-	policyFile     = "/etc/ima/omen-policy"
-	policyTemplate = "ima-policy"
-	imaLog         = "/sys/kernel/security/ima/ascii_runtime_measurements"
+	policyFile        = "/etc/ima/omen-policy"
+	systemdPolicyFile = "/etc/ima/ima-policy"
+	dracutPolicyFile  = "/etc/sysconfig/ima-policy"
+	policyTemplate    = "ima-policy"
+	imaLog            = "/sys/kernel/security/ima/ascii_runtime_measurements"
 )
 
 // installIMAPolicy installs Omen's policy unless the site has a policy of its own. The kernel would replace
@@ -46,7 +48,7 @@ func installIMAPolicy(root string) error {
 
 // configuresOtherPolicy reports whether systemd, dracut or the kernel's command line selects an IMA policy.
 func configuresOtherPolicy(root string) (bool, error) {
-	for _, path := range []string{"/etc/ima/ima-policy", "/etc/sysconfig/ima-policy"} {
+	for _, path := range []string{systemdPolicyFile, dracutPolicyFile} {
 		if isPresent, err := exists(root, path); err != nil || isPresent {
 			return isPresent, err
 		}

@@ -6,6 +6,8 @@
 // Start with [Install]. The hooks belong to omen-agent, and [RemoveHooks] removes them. The other files belong
 // to the site as soon as they exist. They are never replaced or removed, because any runtime policy needs them.
 //
+// [Inspect] and [FindGap] tell what the kernel measures.
+//
 // In each function, root is the root directory of the host's file system.
 package programfiles
 

@@ -112,7 +112,7 @@ func NewMatcher(p Policy) (m Matcher, warnings []string) {
 		m.paths[e.Path] = true
 	}
 	for _, pattern := range p.Excludes {
-		compiled, err := regexp.Compile("^(?:" + pattern + ")")
+		compiled, err := compileExclusion(pattern)
 		if err != nil {
 			warnings = append(warnings, fmt.Sprintf("omen cannot evaluate the exclusion %q, so the verifier may allow some of the listed entries", pattern))
 			continue

@@ -72,6 +72,13 @@ func (c *checker) checkPrograms(h *host) {
 		f.Command = p.Command
 		f.OnHost = p.OnHost
 	}
+	for _, caveat := range h.Keylime.Programs.Caveats {
+		if caveat.Checks == keylimestatus.ProgramsNotChecked {
+			c.add(Problem, StepKeylime, h.Name, "%s.", capitalize(caveat.Detail)).withHint(caveat.Hint).Condition.Code = condition.ProgramsUnchecked
+		} else {
+			c.add(NotChecked, StepKeylime, h.Name, "%s.", capitalize(caveat.Detail)).withHint(caveat.Hint).isNote = true
+		}
+	}
 }
 
 // checkFormerPollers finds unlisted hosts whose reports compete with those of the file's polling host.

@@ -39,3 +39,23 @@ func TestAttestProgramsIsProblemUntilProgramsAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestExemptTmpfsIsProblemAndExemptOverlayIsNote(t *testing.T) {
+	for kind, isHealthy := range map[report.IMAGapKind]bool{report.GapTmpfs: false, report.GapOverlay: true} {
+		f := newFixture(t)
+		f.file.Hosts[0].AttestPrograms = true
+		f.web.Report.PackageManager = report.Apt
+		f.web.Report.IMAGap = report.IMAGap{Kind: kind, Rule: "dont_measure"}
+		f.requireAttestation(func(s *keylimestate.Fleet) {
+			web := &s.Hosts[0]
+			web.Settings.Programs = true
+			web.Programs = &keylimestate.Programs{Stage: keylimestate.StageChecked}
+			web.Status.Policy = keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)
+		})
+		f.Keylime.ExplainPrograms(f.web.Keylime, "web", f.web.LastReport())
+		r := Assess(f.Snapshot, f.file)
+		if r.OK != isHealthy || len(r.Findings) != 1 || !strings.Contains(r.Findings[0].Message, `the rule "dont_measure"`) {
+			t.Errorf("%s: healthy: %t, findings: %v", kind, r.OK, r.ByHost())
+		}
+	}
+}

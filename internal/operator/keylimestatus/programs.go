@@ -32,10 +32,16 @@ func (a *Attestation) ProgramChecks() ProgramChecks {
 		return ProgramsNotChecked
 	case a.State == keylimestate.Unknown:
 		return ProgramsUnknown
-	case a.State == keylimestate.Attested && a.Checks == keylimestate.ChecksPrograms:
-		return ProgramsChecked
+	case !a.appliesRuntimePolicy():
+		return ProgramsNotChecked
+	case a.isLogUnreadable && a.Programs.checks() == ProgramsChecked:
+		return ProgramsUnknown
 	}
-	return ProgramsNotChecked
+	return a.Programs.checks()
+}
+
+func (a *Attestation) appliesRuntimePolicy() bool {
+	return a.State == keylimestate.Attested && a.Checks == keylimestate.ChecksPrograms
 }
 
 // Programs describes the progress of a host with attest_programs.
@@ -51,6 +57,8 @@ type Programs struct {
 	Waiting bool `json:"waiting,omitempty"`
 
 	Paths []string `json:"paths,omitempty"` // the first files that the policy lacks
+
+	Caveats []Caveat `json:"caveats,omitempty"`
 }
 
 const (
@@ -85,13 +93,15 @@ func (index *Attestations) ExplainPrograms(a *Attestation, host string, r *repor
 	}
 	p := &Programs{Stage: answer.Stage, Additions: record.Settings.Additions()}
 	a.Programs = p
+	p.explainIMAGap(r)
+	p.explainExclusion(answer.PublicExclusion)
 	if answer.Stage == keylimestate.StageChecked {
 		p.explainChecked(a, answer, r)
 		return
 	}
 	p.explainNextStep(answer, record.ListDigest, r)
 	switch {
-	case a.ProgramChecks() != ProgramsChecked:
+	case !a.appliesRuntimePolicy():
 		p.Detail = notCheckedPrefix + p.Detail
 	case answer.IsAssigned():
 		p.Detail = notUpdatedPrefix + p.Detail

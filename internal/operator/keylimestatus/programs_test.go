@@ -111,6 +111,45 @@ func TestCheckedHostHasNoProblem(t *testing.T) {
 	}
 }
 
+func TestHostWithCaveatIsNotShownAsChecked(t *testing.T) {
+	type change = func(*keylimestate.Record, *report.Report)
+	gap := func(kind report.IMAGapKind, rule string) change {
+		return func(_ *keylimestate.Record, r *report.Report) {
+			r.Programs = report.ProgramsSitePolicy
+			r.IMAGap = report.IMAGap{Kind: kind, Rule: rule, File: "/etc/ima/ima-policy"}
+		}
+	}
+	exclusion := func(pattern, prefix string) change {
+		return func(r *keylimestate.Record, _ *report.Report) {
+			r.Programs.PublicExclusion = keylimestate.PublicExclusion{Pattern: pattern, Prefix: prefix}
+		}
+	}
+	for _, c := range []struct {
+		change change
+		want   ProgramChecks
+		text   string
+	}{
+		{gap(report.GapNone, ""), ProgramsChecked, "[]"},
+		{gap(report.GapOverlay, "dont_measure fsname=overlay"), ProgramsChecked, `in containers and other overlays are not checked`},
+		{gap(report.GapTmpfs, "dont_measure fsname=tmpfs"), ProgramsNotChecked, `the rule "dont_measure fsname=tmpfs" in "/etc/ima/ima-policy"`},
+		{gap(report.GapTmpfs, ""), ProgramsNotChecked, "no rule of the host's own IMA policy"},
+		{gap(report.GapUnknown, ""), ProgramsUnknown, "cannot find the rules"},
+		{gap("", ""), ProgramsUnknown, "too old"},
+		{exclusion(".*", "/tmp/"), ProgramsNotChecked, `the policy "omen-local" has the exclusion ".*"`},
+		{exclusion("(?!/usr)", ""), ProgramsUnknown, "cannot evaluate"},
+		{func(r *keylimestate.Record, _ *report.Report) { r.Status.IMA = keylimestate.IMAUnreadable }, ProgramsUnknown, "[]"},
+	} {
+		a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked}, func(record *keylimestate.Record, r *report.Report) {
+			withPolicy(ownPolicy)(record, r)
+			c.change(record, r)
+		})
+		isShownAsChecked := strings.Contains(a.String(), "programs checked")
+		if a.ProgramChecks() != c.want || isShownAsChecked != (c.want == ProgramsChecked) || !strings.Contains(fmt.Sprint(a.Programs.Caveats), c.text) {
+			t.Errorf("want %s and %q, got %s, %s and %+v", c.want, c.text, a.ProgramChecks(), a, a.Programs)
+		}
+	}
+}
+
 func TestViolationHintNamesAdditions(t *testing.T) {
 	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked}, func(r *keylimestate.Record, _ *report.Report) {
 		r.Status = keylimestate.Status{State: keylimestate.Failing, Violation: true, Reason: "ima.validation.ima-ng.not_in_allowlist", Policy: ownPolicy}

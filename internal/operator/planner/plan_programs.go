@@ -172,10 +172,18 @@ func (p *hostPlanner) planProgramsPickup(v visit) {
 func (p *hostPlanner) recordProgramsDrift(a *keylimestatus.Attestation) {
 	p.observed.Keylime.ExplainPrograms(a, p.name, p.record.LastReport())
 	programs := a.Programs
-	if programs == nil || programs.Detail == "" {
+	if programs == nil {
 		return
 	}
 	drift := &Drift{Host: p.host.Name, Problem: programs.Detail, Hint: strings.TrimSpace(programs.Hint + "\n" + programs.Command), Waiting: programs.Waiting}
+	isProblem := func(c keylimestatus.Caveat) bool { return c.Checks == keylimestatus.ProgramsNotChecked }
+	if i := slices.IndexFunc(programs.Caveats, isProblem); i >= 0 && drift.Problem == "" {
+		drift.Problem = programs.Caveats[i].Detail
+		drift.Hint = programs.Caveats[i].Hint
+	}
+	if drift.Problem == "" {
+		return
+	}
 	drift.Condition.Code = condition.ProgramsUnchecked
 	p.diff.Drifts = append(p.diff.Drifts, drift)
 	if programs.Waiting {

@@ -13,8 +13,9 @@ import (
 	"funlab.casa/omen/internal/util/errhint"
 )
 
-// publicPrefixes are the beginnings of names that every user can give to a program.
-var publicPrefixes = []string{"/tmp/", "/var/tmp/", "/var/crash/", "/dev/shm/", "/dev/mqueue/", "/run/lock/", "/run/user/", "memfd:", "/memfd:"}
+const publicExclusionHint = "start each exclusion with the full path of a directory that only one trusted account can write to. " +
+	"If a service runs what it unpacks, give it a temporary directory of its own, as with TMPDIR, and exclude that. " +
+	`See "Exclude generated programs" in /usr/share/doc/omen/docs/keylime.md`
 
 // excludesFor returns the exclusions that a policy gains with the added files. A policy that
 // [Create] did not make gains none, because its author has chosen what to exclude.
@@ -35,10 +36,9 @@ func checkExclude(pattern string) error {
 		return fmt.Errorf("the exclusion %q: %w", pattern, err)
 	}
 	prefix, _ := compiled.LiteralPrefix()
-	for _, public := range publicPrefixes {
+	for _, public := range allowlist.PublicPrefixes() {
 		if strings.HasPrefix(prefix, public) || strings.HasPrefix(public, prefix) {
-			return errhint.Errorf("start each exclusion with the full path of a directory that only one trusted account can write to",
-				"the exclusion %q may match in %s, where every user can create programs", pattern, public)
+			return errhint.Errorf(publicExclusionHint, "the exclusion %q may match in %s, where every user can create programs", pattern, public)
 		}
 	}
 	if !isPortablePattern(pattern) {

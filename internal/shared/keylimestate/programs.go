@@ -106,6 +106,8 @@ type Programs struct {
 	List string `json:"list,omitempty"`
 	// Additions is the digest of the additions that the host's stored policy has.
 	Additions string `json:"additions,omitempty"`
+	// PublicExclusion is set if the additions have an exclusion under which every user may run any program.
+	PublicExclusion PublicExclusion `json:"public_exclusion,omitzero"`
 	// ListFormat is the controller's [packagelist.Format]. An earlier controller does not report it.
 	ListFormat int `json:"list_format,omitempty"`
 
@@ -113,6 +115,12 @@ type Programs struct {
 	RefusedCount int       `json:"refused_count,omitempty"`
 	Paths        []string  `json:"paths,omitempty"` // the first of PathCount; escape them for display
 	PathCount    int       `json:"path_count,omitempty"`
+}
+
+// PublicExclusion is an exclusion for any name in a place where every user can create programs.
+type PublicExclusion struct {
+	Pattern string `json:"pattern"`
+	Prefix  string `json:"prefix,omitempty"` // such as /tmp/; empty if Omen cannot evaluate the pattern
 }
 
 // Refusal is a package that a host's policy does not allow.
@@ -166,6 +174,7 @@ func (p Programs) Bounded() *Programs {
 	p.RefusedCount = max(p.RefusedCount, len(p.Refused))
 	p.PathCount = max(p.PathCount, len(p.Paths))
 	p.Detail = shorten(p.Detail, MaxTextLength)
+	p.PublicExclusion.Pattern = shorten(p.PublicExclusion.Pattern, MaxTextLength)
 	p.Refused = slices.Clone(p.Refused[:min(len(p.Refused), MaxListed)])
 	p.Paths = slices.Clone(p.Paths[:min(len(p.Paths), MaxListed)])
 	for i, path := range p.Paths {

@@ -2,6 +2,11 @@
 
 package report
 
+import (
+	"regexp"
+	"strings"
+)
+
 // The values of [Report.PackageManager].
 const (
 	Apt   = "apt"
@@ -26,3 +31,41 @@ const (
 
 // invalid accepts the states of a newer omen-agent.
 func (s ProgramsState) invalid() bool { return !observedPattern.MatchString(string(s)) }
+
+// IMAGap says which programs a host's IMA policy does not measure.
+type IMAGap struct {
+	Kind IMAGapKind `json:"kind"`
+	Rule string     `json:"rule,omitempty"` // that exempts them; empty if the policy just has no rule for them
+	File string     `json:"file,omitempty"` // that has the policy
+}
+
+// IMAGapKind is the most serious kind of programs that an IMA policy does not measure.
+type IMAGapKind string
+
+// The possible values of [IMAGapKind].
+const (
+	GapNone    IMAGapKind = "none"
+	GapOverlay IMAGapKind = "overlay" // those of containers
+	GapTmpfs   IMAGapKind = "tmpfs"   // those that any user can create
+	GapUnknown IMAGapKind = "unknown" // omen-agent cannot find the policy
+)
+
+const maxRuleLength = 200
+
+var rulePattern = regexp.MustCompile(`^[ -~]{0,200}$`)
+
+// NewIMAGap returns a gap whose rule fits a report.
+func NewIMAGap(kind IMAGapKind, rule string) IMAGap {
+	rule = strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' {
+			return '?'
+		}
+		return r
+	}, rule)
+	return IMAGap{Kind: kind, Rule: rule[:min(len(rule), maxRuleLength)]}
+}
+
+// invalid accepts the kinds of a newer omen-agent.
+func (g IMAGap) invalid() bool {
+	return !observedPattern.MatchString(string(g.Kind)) || !rulePattern.MatchString(g.Rule) || !rulePattern.MatchString(g.File)
+}

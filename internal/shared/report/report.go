@@ -46,6 +46,7 @@ type Report struct {
 	// PackageManager is [Apt] or [NoApt]. It is empty if omen-agent is too old for attest_programs.
 	PackageManager string        `json:"package_manager,omitempty"`
 	Programs       ProgramsState `json:"programs,omitempty"`
+	IMAGap         IMAGap        `json:"ima_gap,omitzero"` // only while a host with attest_programs measures programs
 
 	PushAgent       bool              `json:"push_agent,omitempty"`       // whether the host is configured for Keylime's push agent
 	KeylimeSettings map[string]string `json:"keylime_settings,omitempty"` // keylime:KEY=VALUE settings from the join command
@@ -172,6 +173,7 @@ func (r *Report) Check() error {
 		{"package_manager", !observedPattern.MatchString(r.PackageManager)},
 		{"programs", r.Programs.invalid()},
 		{"backup", r.Backup.invalid()},
+		{"ima_gap", r.IMAGap.invalid()},
 		{"keylime_settings", invalidSettings(r.KeylimeSettings)},
 	} {
 		if field.invalid {
