@@ -107,7 +107,7 @@ func TestCommandsFollowAttestProgramsUntilItIsRemoved(t *testing.T) {
 
 	f.reportPrograms(report.ProgramsMeasured)
 	f.answerNode(keylimestate.Programs{Stage: keylimestate.StageUnlisted, Paths: []string{"/etc/cron.weekly/x", "/opt/\x1b[2J"}})
-	runOmenLine(t, "host node").expect(0, `"/etc/cron.weekly/x", "/opt/\\x1b\[2J"`, "omen runtime-policy add omen-local LIST")
+	runOmenLine(t, "host node").expect(0, `"/etc/cron.weekly/x", "/opt/\\x1b\[2J"`, "allow trusted copies")
 	runOmenLine(t, "hosts node --json").expect(0, `"programs": "not-checked"`, `"stage": "unlisted"`)
 
 	f.answerNode(keylimestate.Programs{Stage: keylimestate.StageChecked, Assigned: true})

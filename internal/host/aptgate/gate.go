@@ -82,6 +82,7 @@ func (s stored) mayBeChecked(r *record) bool {
 func (s stored) readable(list packagelist.List) packagelist.List {
 	if s.Answer == nil || s.Answer.ListFormat < packagelist.Format {
 		list.Kernel = ""
+		list.UserJobs = nil
 	}
 	return list
 }

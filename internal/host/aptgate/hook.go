@@ -110,6 +110,7 @@ func (q *request) run(ctx context.Context, paths []string) error {
 		return err
 	}
 	list.Incoming = q.files
+	list.UserJobs = q.current.list.UserJobs
 	list.Strays = q.current.list.Strays
 	list.MoreStrays = q.current.list.MoreStrays
 	return q.ask(ctx, q.current.readable(list))

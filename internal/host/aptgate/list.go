@@ -6,14 +6,18 @@ import (
 	"cmp"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"funlab.casa/omen/internal/shared/packagelist"
 )
 
-// maxStraysSize leaves most of a list to the packages.
-const maxStraysSize = packagelist.MaxSize / 8
+// These limits in bytes leave most of a list to the packages.
+const (
+	maxStraysSize   = packagelist.MaxSize / 8
+	maxUserJobsSize = 2 << 10
+)
 
 // covers reports whether a policy for the list allows everything that current names.
 func covers(list, current packagelist.List) bool {
@@ -56,6 +60,18 @@ func withoutReplaced(list packagelist.List) packagelist.List {
 		return slices.ContainsFunc(list.Incoming, func(f packagelist.File) bool { return f.Name == p.Name && f.Architecture == p.Architecture })
 	})
 	return list
+}
+
+// sampleUserJobs returns the first paths that fit a small part of a list.
+func sampleUserJobs(paths []string) (sample []string) {
+	size := 0
+	for _, name := range paths {
+		size += len(strconv.QuoteToASCII(name))
+		if size <= maxUserJobsSize && packagelist.ValidPath(name) {
+			sample = append(sample, name)
+		}
+	}
+	return sample
 }
 
 // sampleStrays returns as many paths as a list can hold, and reports whether a further list is needed. It

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"time"
 
+	"funlab.casa/omen/internal/host/localjobs"
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
@@ -59,6 +60,7 @@ type scan struct {
 	time  time.Time
 	stamp string
 	paths []string
+	jobs  localjobs.Executables
 }
 
 // NewLoop returns a loop that is idle until [Loop.Observe] gives it a gate.
@@ -171,7 +173,11 @@ func (l *Loop) scanAndSync(ctx context.Context, stamp string, now time.Time) (st
 	if err != nil {
 		return stored{}, err
 	}
-	l.scan = scan{time: now, stamp: stamp, paths: paths}
+	jobs, err := l.gate.System.Jobs()
+	if err != nil {
+		return stored{}, err
+	}
+	l.scan = scan{time: now, stamp: stamp, paths: paths, jobs: jobs}
 	return l.sync(ctx, stamp, now)
 }
 

@@ -73,15 +73,17 @@ func TestHostNamesItsKernelAfterEachBoot(t *testing.T) {
 	}
 }
 
-func TestHostNamesNoKernelToEarlierController(t *testing.T) {
+func TestHostSendsEarlierControllerOnlyWhatItReads(t *testing.T) {
 	h := newHost(t, checked)
+	h.Write("/home/ann/job", "#!/bin/sh\n", 0o755)
+	h.Write("/var/spool/cron/crontabs/ann", "@weekly /home/ann/job\n", 0o600)
 	h.server.format = 0
 	h.Write("/proc/sys/kernel/osrelease", "6.1.0-amd64\n", 0o444)
 	h.restartDaemon()
 	must.OK(t, h.allow(dpkgtest.Build(t, "tool", "1")))
 	h.wantWrites(1)
-	if kernel := h.server.list().Kernel; kernel != "" {
-		t.Errorf("the list names the kernel %s", kernel)
+	if list := h.server.list(); list.Kernel != "" || len(list.UserJobs) > 0 {
+		t.Errorf("the list is\n%s", list)
 	}
 }
 
@@ -188,6 +190,39 @@ func TestHostConsentsToAssignment(t *testing.T) {
 	writes := h.server.writes
 	want(checked, true, true, "/etc/cron.weekly/y")
 	h.wantWrites(writes)
+}
+
+func TestRootsJobHoldsBackPolicyAndUsersJobDoesNot(t *testing.T) {
+	h := newHost(t, keylimestate.StageReboot)
+	for _, name := range []string{"/root/job", "/home/ann/job", "/home/ann/other"} {
+		h.Write(name, "#!/bin/sh\n", 0o755)
+	}
+	h.Write("/var/spool/cron/crontabs/root", "@weekly /root/job\n", 0o600)
+	h.Write("/var/spool/cron/crontabs/ann", "@weekly /home/ann/job\n", 0o600)
+	h.server.stage = keylimestate.StageAssigning
+	h.server.unlisted = "/root/job"
+	want := func(isReady bool, userJob string) {
+		t.Helper()
+		for range 3 {
+			h.after(maxSyncInterval)
+		}
+		if list := h.server.list(); list.Ready != isReady || !slices.Equal(list.UserJobs, []string{userJob}) {
+			t.Fatalf("the list is\n%s", list)
+		}
+	}
+	want(false, "/home/ann/job")
+	h.Write("/var/spool/cron/crontabs/root", "", 0o600)
+	want(true, "/home/ann/job")
+
+	writes := h.server.writes
+	h.Write("/var/spool/cron/crontabs/ann", "@weekly /home/ann/other\n", 0o600)
+	want(true, "/home/ann/job")
+	h.wantWrites(writes)
+
+	h.server.stage = checked
+	want(false, "/home/ann/other")
+	must.OK(t, h.allow(dpkgtest.Build(t, "tool", "1")))
+	want(false, "/home/ann/other")
 }
 
 func TestHostIsReadyOnlyAfterAllStraysHavePassed(t *testing.T) {

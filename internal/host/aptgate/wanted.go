@@ -18,23 +18,29 @@ func (l *Loop) wanted(ctx context.Context, current stored, stamp string, now tim
 	if err != nil {
 		return list, err
 	}
-	list = current.readable(list)
-	if current.isChecked() {
-		return forCheckedHost(list, current, now), nil
+	jobs, err := l.gate.System.Jobs()
+	if err != nil {
+		return list, err
 	}
+	if current.isChecked() {
+		list.UserJobs = sampleUserJobs(jobs.Users)
+		return forCheckedHost(current.readable(list), current, now), nil
+	}
+	list.UserJobs = current.list.UserJobs // a user who keeps changing a crontab must not keep changing the list
 	list.Strays = current.list.Strays
 	list.MoreStrays = current.list.MoreStrays
 	isAssigning := current.stage() == keylimestate.StageAssigning
 	if isAssigning || current.stage() == keylimestate.StageUnlisted { // only these stages depend on stray programs
-		if l.needsScan(current, stamp, now) {
+		if l.needsScan(current, stamp, now) || !slices.Equal(jobs.System, l.scan.jobs.System) {
 			return list, errNeedsScan
 		}
+		list.UserJobs = sampleUserJobs(l.scan.jobs.Users)
 		l.cleared.update(current)
 		list.Strays, list.MoreStrays = sampleStrays(l.cleared.omitFrom(l.scan.paths))
 	}
 	awaitsAnswer := current.list.Ready && current.answer() == nil
 	list.Ready = (isAssigning || awaitsAnswer) && !list.MoreStrays
-	return list, nil
+	return current.readable(list), nil
 }
 
 // clearedStrays are the stray programs that have passed the controller's check in earlier lists. A host with

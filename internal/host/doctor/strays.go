@@ -22,7 +22,7 @@ const straysCheck = "stray-programs"
 func strayChecks() []Check {
 	return []Check{{
 		Name: straysCheck, Area: AreaService, needsRoot: true, run: checkStrays,
-		Description: "Every program below /etc, /usr and /opt is an unchanged file of a Debian package. " +
+		Description: "Every program below /etc, /usr and /opt, and each that a cron job or one of the site's units runs, is an unchanged file of a Debian package. " +
 			"Unless you name this slow check, it runs only while a host with attest_programs waits for its policy.",
 		Hint: `with attest_programs, an operator must allow each of them. See "Allow programs that are in no package" in the manual (keylime.md)`,
 	}}
@@ -38,12 +38,18 @@ func checkStrays(ctx context.Context, env *checkEnv) []Result {
 	if _, err := os.Stat(env.hostPath("/var/lib/dpkg/status")); errors.Is(err, fs.ErrNotExist) {
 		return notApplicable("this host does not use dpkg")
 	}
-	paths, err := dpkg.System{Root: root}.Strays(ctx)
+	system := dpkg.System{Root: root}
+	paths, err := system.Strays(ctx)
 	if err != nil {
 		return unreadableResult("", err)
 	}
+	jobs, err := system.Jobs()
+	if err != nil {
+		return unreadableResult("", err)
+	}
+	paths = append(paths, jobs.Users...)
 	if len(paths) == 0 {
-		return okResult("", "every program below /etc, /usr and /opt is from a package")
+		return okResult("", "every program below /etc, /usr and /opt, and that of each job, is from a package")
 	}
 	names := strings.Join(paths[:min(len(paths), packagelist.MaxStrays)], ", ")
 	if len(paths) > packagelist.MaxStrays {

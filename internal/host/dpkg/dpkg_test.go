@@ -92,6 +92,19 @@ func TestStraysAreUnownedOrChangedPrograms(t *testing.T) {
 	}
 }
 
+func TestUnpackagedExecutableOfJobIsStrayWhereverItIs(t *testing.T) {
+	root := dpkgtest.NewRoot(t, t.TempDir())
+	root.Run("dpkg", "-i", dpkgtest.Build(t, "tool", "1", "/srv/packaged"))
+	for _, name := range []string{"/root/backup.sh", "/root/unused.sh", "/opt/job", "/home/ann/job"} {
+		root.Write(name, "#!/bin/sh\n", 0o755)
+	}
+	root.Write("/etc/cron.d/site", "@weekly root /root/backup.sh; /srv/packaged; /opt/job; tool\n", 0o644)
+	root.Write("/var/spool/cron/crontabs/ann", "@weekly /home/ann/job\n", 0o600)
+	if got := must.Get(System{Root: root.Dir}.Strays(t.Context()))(t); !slices.Equal(got, []string{"/opt/job", "/root/backup.sh"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestUnchangedCopyOfPackagesProgramIsNamedAndIsNoStray(t *testing.T) {
 	root := dpkgtest.NewRoot(t, t.TempDir())
 	system := System{Root: root.Dir}

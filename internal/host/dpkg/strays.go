@@ -16,16 +16,22 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"funlab.casa/omen/internal/host/localjobs"
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/shared/packagelist"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 // keylimeImage is the root directory of the Keylime agent. IMA logs its files by their paths inside it.
 // An update keeps a copy with a suffix next to it.
 const keylimeImage = "/opt/keylime-agent"
 
-// Strays returns the paths of the programs below /etc, /usr and /opt that no package has installed, or that
-// have changed since. It also returns what it cannot read. It reads every file of every package.
+// searchedDirs are searched for stray programs. Elsewhere, a developer's checkout would hold back the host's policy.
+var searchedDirs = []string{"/etc", "/opt", "/usr"}
+
+// Strays returns the paths of the programs that no package has installed, or that have changed since. It searches
+// below /etc, /usr and /opt, and among the [System.Jobs] of the system. It also returns what it cannot read. It
+// reads every file of every package.
 func (s System) Strays(ctx context.Context) (strays []string, err error) {
 	intact, err := s.intactFiles(ctx)
 	if err != nil {
@@ -46,12 +52,23 @@ func (s System) Strays(ctx context.Context) (strays []string, err error) {
 		}
 		return ctx.Err()
 	}
-	for _, dir := range []string{"/etc", "/opt", "/usr"} {
+	for _, dir := range searchedDirs {
 		if err := filepath.WalkDir(s.path(dir), visit); err != nil {
 			return nil, err
 		}
 	}
-	return strays, nil
+	jobs, err := s.Jobs()
+	isStray := func(name string) bool { return !intact[allowlist.LoggedPath(name)] }
+	return append(strays, lists.Filter(jobs.System, isStray)...), err
+}
+
+// Jobs returns the executables of the host's cron jobs and own units, except those below /etc, /usr and /opt.
+func (s System) Jobs() (localjobs.Executables, error) {
+	jobs, err := localjobs.Find(s.Root)
+	isElsewhere := func(name string) bool {
+		return !slices.ContainsFunc(searchedDirs, func(dir string) bool { return strings.HasPrefix(name, dir+"/") })
+	}
+	return localjobs.Executables{System: lists.Filter(jobs.System, isElsewhere), Users: lists.Filter(jobs.Users, isElsewhere)}, err
 }
 
 func isKeylimeImage(name string) bool {

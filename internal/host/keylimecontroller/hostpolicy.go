@@ -200,6 +200,16 @@ func (b *policyBuilder) check(ctx context.Context, policy allowlist.Policy, log 
 	for _, missing := range comparison.Missing {
 		paths = append(paths, missing.Name)
 	}
+	paths = append(paths, b.unlistedStrays(policy)...)
+	if len(paths) == 0 {
+		return keylimestate.StageAssigning, nil, nil
+	}
+	slices.Sort(paths)
+	return keylimestate.StageUnlisted, slices.Compact(paths), nil
+}
+
+// unlistedStrays returns the programs on the host's disk that the policy lacks.
+func (b *policyBuilder) unlistedStrays(policy allowlist.Policy) (paths []string) {
 	// A package's entry does not cover a stray path, because that file differs from the package.
 	strays, _ := allowlist.NewMatcher(allowlist.Policy{Files: b.additions.Files, Excludes: policy.Excludes}) // unknown rules allow nothing
 	for _, path := range b.list.Strays {
@@ -207,19 +217,25 @@ func (b *policyBuilder) check(ctx context.Context, policy allowlist.Policy, log 
 			paths = append(paths, logged)
 		}
 	}
-	// The host takes a copy for allowed, but only the copies from signed packages are.
+	// The host takes each copy in /etc for allowed, but a copy from a package in the additions is not.
 	listed, _ := allowlist.NewMatcher(policy)
 	for _, d := range b.list.Diversions {
-		to := allowlist.LoggedPath(d.To)
-		if d.By == "" && strings.HasPrefix(to, "/etc/") && listed.Covers(allowlist.LoggedPath(d.From)) && !listed.Covers(to) {
+		from, to := allowlist.LoggedPath(d.From), allowlist.LoggedPath(d.To)
+		isCopy := d.By == "" && strings.HasPrefix(to, "/etc/")
+		if isCopy && listed.Covers(from) && !listed.Covers(to) {
 			paths = append(paths, to)
 		}
 	}
-	if len(paths) == 0 {
-		return keylimestate.StageAssigning, nil, nil
+	return paths
+}
+
+// unlistedUserJobs returns the executables of users' crontabs that the policy lacks.
+func (b *policyBuilder) unlistedUserJobs(policy allowlist.Policy) []string {
+	if len(b.list.UserJobs) == 0 {
+		return nil
 	}
-	slices.Sort(paths)
-	return keylimestate.StageUnlisted, slices.Compact(paths), nil
+	listed, _ := allowlist.NewMatcher(policy) // unknown rules allow nothing
+	return slices.DeleteFunc(slices.Clone(b.list.UserJobs), func(path string) bool { return listed.Covers(allowlist.LoggedPath(path)) })
 }
 
 // obstacleInLog returns "" if an IMA log lists programs, with SHA-256.

@@ -148,7 +148,7 @@ func (r *jobRun) update(ctx context.Context) error {
 	incoming, onHost := r.builder.refusals()
 	answer := keylimestate.Programs{
 		Stage: keylimestate.StageChecked, Assigned: r.job.previous.Assigned,
-		List: r.listDigest, Additions: policy.Origin.Digest, Refused: slices.Concat(incoming, onHost),
+		List: r.listDigest, Additions: policy.Origin.Digest, Refused: slices.Concat(incoming, onHost), UserJobs: r.builder.unlistedUserJobs(policy),
 	}
 	// A policy that is lost or from a backup needs the check too. It lacks the packages that the host has upgraded
 	// since it booted. The additions and the host's list may be as old as the backup.
@@ -203,6 +203,7 @@ func (r *jobRun) updateAdditions(ctx context.Context) error {
 		answer.List = previous.List
 		answer.Refused = previous.Refused
 		answer.RefusedCount = previous.RefusedCount
+		answer.UserJobs = previous.UserJobs
 	}
 	if r.stored.exists {
 		policy := r.buildPolicy()

@@ -120,6 +120,21 @@ func TestAdditionsCompleteTheCheck(t *testing.T) {
 	f.checkAnswer("checked local:unknown assigned")
 }
 
+func TestUsersJobIsNamedUntilAdditionsHaveIt(t *testing.T) {
+	f := newProgramsFleet(t)
+	f.send(packagelist.List{Installed: packages("ls=1"), UserJobs: []string{"/home/ann/my job"}, Ready: true})
+	f.settle()
+	f.checkAssigned()
+	if jobs := f.web().Programs.UserJobs; !slices.Equal(jobs, []string{"/home/ann/my job"}) {
+		t.Errorf("the answer names %q", jobs)
+	}
+	f.setAdditions(keylimestate.LocalPolicy, allowlist.Entry{Path: "/home/ann/my_job", Digest: program("job=1").Digest})
+	f.settle()
+	if jobs := f.web().Programs.UserJobs; len(jobs) > 0 {
+		t.Errorf("the answer still names %q", jobs)
+	}
+}
+
 func TestListThatChangesAfterCheckStopsAssignment(t *testing.T) {
 	f := newProgramsFleet(t)
 	f.poll() // adds the agent with its new settings, and checks the host

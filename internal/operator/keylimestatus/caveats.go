@@ -10,9 +10,9 @@ import (
 	"funlab.casa/omen/internal/shared/report"
 )
 
-// A Caveat limits what it means that the verifier applies a host's own policy. The host's updates go on.
+// A Caveat qualifies the statement that the verifier applies a host's own policy. The host's updates go on.
 type Caveat struct {
-	// Checks is [ProgramsNotChecked] for a problem. Any other caveat is a note.
+	// Checks is what the caveat leaves of the checks. [ProgramsNotChecked] is a problem, and any other value a note.
 	Checks ProgramChecks `json:"program_checks"`
 	Detail string        `json:"detail"`
 	Hint   string        `json:"remedy,omitempty"`
@@ -71,5 +71,13 @@ func (p *Programs) explainExclusion(e keylimestate.PublicExclusion) {
 			"programs whose names start with %q are not checked, because the policy %q has the exclusion %q", e.Prefix, p.Additions, e.Pattern)
 	case e.Pattern != "":
 		p.addCaveat(ProgramsUnknown, seeExclusionHint, "Omen cannot evaluate the exclusion %q of the policy %q, and so cannot tell which programs it exempts", e.Pattern, p.Additions)
+	}
+}
+
+// explainUserJobs names the programs that will be violations when a user's crontab runs them.
+func (p *Programs) explainUserJobs(paths []string) {
+	if len(paths) > 0 {
+		p.addCaveat(ProgramsChecked, "Running them is a violation. "+seeStraysHint,
+			"the host claims that its users' crontabs run files that no signed package and no addition has%s", listSuffix(quoteEach(paths), ", ", len(paths)))
 	}
 }

@@ -70,6 +70,7 @@ const (
 	oldAgentHint      = "Upgrade omen-agent on the host."
 	tenantJournalHint = "On the tenant's host, the journals of omen-agent.service and omen-agent-packages.service have the details."
 	seeProgramsHint   = `See "Check a host's programs" in /usr/share/doc/omen/docs/keylime.md.`
+	seeTurnOnHint     = `See "Turn on attest_programs" in /usr/share/doc/omen/docs/keylime.md.`
 	seeStraysHint     = `See "Allow programs that are in no package" in /usr/share/doc/omen/docs/keylime.md.`
 	seeSourcesHint    = `See "Add package sources" in /usr/share/doc/omen/docs/keylime.md.`
 )
@@ -95,6 +96,7 @@ func (index *Attestations) ExplainPrograms(a *Attestation, host string, r *repor
 	a.Programs = p
 	p.explainIMAGap(r)
 	p.explainExclusion(answer.PublicExclusion)
+	p.explainUserJobs(answer.UserJobs)
 	if answer.Stage == keylimestate.StageChecked {
 		p.explainChecked(a, answer, r)
 		return
@@ -192,8 +194,7 @@ func (p *Programs) explainStage(answer keylimestate.Programs, r *report.Report) 
 		p.askOnHost("the host's IMA log does not use SHA-256", "The host must boot with the kernel option ima_hash=sha256. "+seeProgramsHint, runline.AgentDoctor())
 	case keylimestate.StageUnlisted:
 		p.Paths = answer.Paths
-		p.ask(describePaths(answer), "If the host should have these files, make a list of trusted copies with sha256sum. Then run on the tenant's host: "+
-			termsafe.Command("omen", "runtime-policy", "add", p.Additions, "LIST")+"\nOtherwise remove the files, and reboot the host. "+seeStraysHint)
+		p.ask(describePaths(answer), "If the host should have these files, allow trusted copies of them. Otherwise remove the files, and reboot the host if it has run them. "+seeStraysHint)
 		if slices.Contains(answer.Paths, "/usr/bin/keylime_agent") {
 			p.Hint += "\nIf omen-setup has installed the Keylime agent, run the same \"omen-setup keylime-agent\" again, which allows its image."
 		}
@@ -207,13 +208,16 @@ func (p *Programs) explainStage(answer keylimestate.Programs, r *report.Report) 
 }
 
 func (p *Programs) unresolvedHint() string {
-	return "If the host has older versions than its sources, upgrade it, and then reboot it. A package that was removed must also be purged. " + seeSourcesHint +
-		"\nIf a package is in no source and you trust its file, run on the tenant's host: " + termsafe.Command("omen", "runtime-policy", "add", p.Additions, "FILE.deb")
+	return "If the host has older versions than its sources, upgrade it, including phased updates. Purge the packages that it no longer needs, and only then reboot it. " +
+		seeTurnOnHint + "\nIf the package is from a source that the tenant's host lacks, add that source. " + seeSourcesHint +
+		"\nIf a package is in no source and you trust its file, run: " + termsafe.Command("omen", "runtime-policy", "add", p.Additions, "FILE.deb")
 }
 
-// askForReboot asks for the upgrade too, because a source usually has only the newest version of a package.
+// askForReboot asks for the upgrade and the purge too, because a source usually has only the newest version of a
+// package. A later purge would run a script of the old version, and so need another reboot.
 func (p *Programs) askForReboot() {
-	p.ask("the host needs a reboot, so that its kernel measures them", "Upgrade the host's packages, and then reboot it. Omen does the rest by itself.")
+	p.ask("the host needs a reboot, so that its kernel measures them",
+		"Upgrade the host's packages, purge those that it no longer needs, and then reboot it. Omen does the rest by itself. "+seeTurnOnHint)
 }
 
 func (p *Programs) ask(detail, hint string) {
@@ -248,11 +252,14 @@ func describeRefusals(answer keylimestate.Programs) string {
 }
 
 func describePaths(answer keylimestate.Programs) string {
-	var quoted []string
-	for _, path := range answer.Paths {
+	return "no signed package and no addition has " + termsafe.Count(answer.PathCount, "file") + " of the host" + listSuffix(quoteEach(answer.Paths), ", ", answer.PathCount)
+}
+
+func quoteEach(paths []string) (quoted []string) {
+	for _, path := range paths {
 		quoted = append(quoted, strconv.Quote(path))
 	}
-	return "no signed package and no addition has " + termsafe.Count(answer.PathCount, "file") + " of the host" + listSuffix(quoted, ", ", answer.PathCount)
+	return quoted
 }
 
 // listSuffix lists the first items of total, in parentheses.

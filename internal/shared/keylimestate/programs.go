@@ -30,7 +30,7 @@ const (
 	// DownloadingDetail is the value of Programs.Detail during a download. Any other value names a fault.
 	DownloadingDetail = "the tenant's host is downloading packages"
 
-	// MaxListed is the maximum length of Programs.Refused and of Programs.Paths.
+	// MaxListed is the maximum length of each list in [Programs].
 	MaxListed = 20
 	// maxProgramsSize is the maximum size of Programs as JSON. Hosts choose its names and paths, and
 	// must not be able to push a report over [MaxReportSize].
@@ -115,6 +115,7 @@ type Programs struct {
 	RefusedCount int       `json:"refused_count,omitempty"`
 	Paths        []string  `json:"paths,omitempty"` // the first of PathCount; escape them for display
 	PathCount    int       `json:"path_count,omitempty"`
+	UserJobs     []string  `json:"user_jobs,omitempty"` // the first of the list's UserJobs that the policy lacks; escape them too
 }
 
 // PublicExclusion is an exclusion for any name in a place where every user can create programs.
@@ -176,9 +177,10 @@ func (p Programs) Bounded() *Programs {
 	p.Detail = shorten(p.Detail, MaxTextLength)
 	p.PublicExclusion.Pattern = shorten(p.PublicExclusion.Pattern, MaxTextLength)
 	p.Refused = slices.Clone(p.Refused[:min(len(p.Refused), MaxListed)])
-	p.Paths = slices.Clone(p.Paths[:min(len(p.Paths), MaxListed)])
-	for i, path := range p.Paths {
-		p.Paths[i] = shorten(path, packagelist.MaxPathLength)
+	p.Paths = firstPaths(p.Paths, MaxListed, packagelist.MaxPathLength)
+	p.UserJobs = firstPaths(p.UserJobs, MaxListed, packagelist.MaxPathLength)
+	for len(p.encode()) > maxProgramsSize && len(p.UserJobs) > 0 {
+		p.UserJobs = p.UserJobs[:len(p.UserJobs)-1]
 	}
 	for len(p.encode()) > maxProgramsSize && len(p.Paths) > 0 {
 		p.Paths = p.Paths[:len(p.Paths)-1]
@@ -187,6 +189,15 @@ func (p Programs) Bounded() *Programs {
 		p.Refused = p.Refused[:len(p.Refused)-1]
 	}
 	return &p
+}
+
+// firstPaths returns a copy of at most count paths, each with at most length bytes.
+func firstPaths(paths []string, count, length int) []string {
+	paths = slices.Clone(paths[:min(len(paths), count)])
+	for i, path := range paths {
+		paths[i] = shorten(path, length)
+	}
+	return paths
 }
 
 // shorten returns at most limit bytes of valid UTF-8, which JSON carries unchanged.
@@ -206,6 +217,7 @@ func (p *Programs) check() error {
 		"refused_count": p.RefusedCount >= len(p.Refused),
 		"paths":         len(p.Paths) <= MaxListed,
 		"path_count":    p.PathCount >= len(p.Paths),
+		"user_jobs":     len(p.UserJobs) <= MaxListed,
 		"size":          len(p.encode()) <= maxProgramsSize,
 	}.check("the answer to a package list")
 }

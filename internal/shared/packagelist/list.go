@@ -13,7 +13,7 @@ import (
 )
 
 // Format counts the extensions of the text. An earlier controller rejects a list with a heading that it does not
-// know, so a host leaves out List.Kernel until an answer has named this format.
+// know, so a host leaves out List.Kernel and List.UserJobs until an answer has named this format.
 const Format = 2
 
 // Limits of a list.
@@ -45,6 +45,10 @@ type List struct {
 	ConfigFiles []Package // removed but not purged, so that their files in /etc and their postrm remain
 	Incoming    []File    // about to be installed, or newer than the installed version and in apt's cache
 	Diversions  []Diversion
+
+	// UserJobs are the first executables that only the crontabs of other users than root run. They cause a note,
+	// because no such user may hold back the host's policy.
+	UserJobs []string
 
 	// Strays are the paths of programs that no package owns, or that differ from their package.
 	Strays     []string

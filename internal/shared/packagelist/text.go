@@ -23,6 +23,7 @@ const (
 	configFilesHeading = "[config-files]"
 	incomingHeading    = "[incoming]"
 	diversionsHeading  = "[diversions]"
+	userJobsHeading    = "[user-jobs]"
 	straysHeading      = "[strays]"
 	moreStraysHeading  = "[more-strays]" // has no lines
 )
@@ -50,6 +51,7 @@ func (l List) String() string {
 		section(configFilesHeading, l.ConfigFiles, Package.String) +
 		section(incomingHeading, l.Incoming, File.line) +
 		section(diversionsHeading, l.Diversions, Diversion.line) +
+		section(userJobsHeading, l.UserJobs, strconv.QuoteToASCII) +
 		section(straysHeading, l.Strays, strconv.QuoteToASCII)
 	if l.MoreStrays {
 		text += moreStraysHeading + "\n"
@@ -156,6 +158,10 @@ func (l *List) add(heading, line string) bool {
 		d := Diversion{From: from, To: to, By: by}
 		l.Diversions = append(l.Diversions, d)
 		return d.IsValid()
+	case userJobsHeading:
+		job, _ := cutPath(line)
+		l.UserJobs = append(l.UserJobs, job)
+		return ValidPath(job)
 	case straysHeading:
 		stray, _ := cutPath(line)
 		l.Strays = append(l.Strays, stray)

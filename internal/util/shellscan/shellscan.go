@@ -18,6 +18,8 @@ const Unknown = "\x00"
 const (
 	// maxWordLength keeps a script from doubling a variable until memory runs out. No path is longer.
 	maxWordLength = 4096
+	// maxExpanded limits the bytes of all variables that a script expands. Further variables are unknown.
+	maxExpanded = 1 << 20
 	// maxDepth limits the nesting of command substitutions.
 	maxDepth = 16
 
@@ -41,6 +43,7 @@ type scanner struct {
 	commands  []Command
 	hereEnds  []string // the delimiters of the here-documents that start on the next line
 	depth     int
+	expanded  int // bytes so far
 }
 
 // scanUntil reads commands up to the byte that ends a command substitution, or to the end of the text.
@@ -190,6 +193,9 @@ func (s *scanner) readExpansion() string {
 	}
 	name, fallback, hasFallback := strings.Cut(name, ":-")
 	if value, isSet := s.variables[name]; isSet {
+		if s.expanded += len(value); s.expanded > maxExpanded {
+			return Unknown
+		}
 		return value
 	}
 	if hasFallback && !strings.ContainsAny(fallback, "$`\"'") {

@@ -35,6 +35,13 @@ func TestCommandsHaveTheWordsThatAShellWouldSee(t *testing.T) {
 	}
 }
 
+func TestExpansionsAreLimited(t *testing.T) {
+	commands := Commands(strings.Repeat("$A ", 1000), map[string]string{"A": strings.Repeat("a", maxWordLength)})
+	if size := len(strings.Join(commands[0], "")); size > 2*maxExpanded {
+		t.Errorf("the command has %d bytes", size)
+	}
+}
+
 func FuzzCommands(f *testing.F) {
 	for script := range scripts {
 		f.Add(script)
