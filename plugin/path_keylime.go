@@ -41,7 +41,7 @@ func (b *backend) pathKeylime() *framework.Path {
 		Fields: map[string]*framework.FieldSchema{
 			"after":               {Type: framework.TypeString, Query: true, Description: "In a read, start the page after this host."},
 			"packed":              {Type: framework.TypeBool, Query: true, Description: "In a read, return only the field page, which takes far less space in the audit log."},
-			"hosts":               {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding, status and programs, which answers the host's package list."},
+			"hosts":               {Type: framework.TypeSlice, Description: "Updates for at most 50 hosts, each with the fields host, binding, status, violating_files and programs, which answers the host's package list."},
 			"report":              {Type: framework.TypeString, Description: "All other fields of a write as one JSON text, because a listener limits the number of strings in a request."},
 			"suspend_quarantines": {Type: framework.TypeBool, Description: "Refuse all automatic quarantines for an hour."},
 			"removed":             {Type: framework.TypeStringSlice, Description: "UUIDs of the Keylime agents that have been deleted from Keylime."},

@@ -151,11 +151,21 @@ func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update,
 		record.Violation = nil
 		isKnownFailure = false
 	}
-	if !update.Status.Violation || isKnownFailure {
+	if !update.Status.Violation {
 		return
 	}
+	if !isKnownFailure {
+		recordViolation(record, update.Status.Reason, now)
+	}
+	if record.Violation != nil && record.Violation.Files == nil {
+		record.Violation.Files = update.ViolatingFiles
+	}
+}
+
+// recordViolation keeps an earlier violation that is still open.
+func recordViolation(record *keylimestate.Record, reason string, now time.Time) {
 	if record.OpenViolation() == nil || record.Violation == nil {
-		record.Violation = &keylimestate.Violation{Reason: update.Status.Reason, At: now.UTC().Truncate(time.Second)}
+		record.Violation = &keylimestate.Violation{Reason: reason, At: now.UTC().Truncate(time.Second)}
 	}
 	if record.Settings != nil {
 		record.Settings.Reset = false // the operator has requested it without knowing of this violation

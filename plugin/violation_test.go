@@ -109,6 +109,32 @@ func TestViolationStaysUntilLaterActionOfOperator(t *testing.T) {
 	}
 }
 
+func TestViolationKeepsItsFirstFiles(t *testing.T) {
+	f := newFleetFixture(t, new(logical.InmemStorage))
+	setUpControllerFleet(t, f)
+	report := func(isViolation bool, want string, names ...string) {
+		t.Helper()
+		update := newKeylimeUpdate(2, true, keylimestate.Failing)
+		update.Status.Violation = isViolation
+		update.ViolatingFiles = keylimestate.NewViolatingFiles(names)
+		f.reportKeylime(t, keylimestate.Report{Hosts: []keylimestate.Update{update}})
+		got := ""
+		if violation := f.readKeylime(t).Hosts[0].Violation; violation != nil && violation.Files != nil {
+			got = strings.Join(violation.Files.Names, " ")
+		}
+		if got != want {
+			t.Errorf("after a report of %q, the violation names %q, want %q", names, got, want)
+		}
+	}
+	report(false, "", "/no-violation")
+	report(true, "")
+	report(true, "/a /b", "/a", "/b")
+	report(true, "/a /b", "/invented")
+	report(false, "/a /b")
+	violationSteps["enable"](t, f)
+	report(true, "/c", "/c")
+}
+
 func TestHourlyLimitCountsHosts(t *testing.T) {
 	f := newFleetFixture(t, new(logical.InmemStorage))
 	now := setUpControllerFleet(t, f)

@@ -8,7 +8,8 @@
 //   - Read the hosts from OpenBao, the agents from the verifier, and the registrations from the
 //     registrar (registrations.go).
 //   - Determine which TPM each agent in the verifier belongs to (identify.go).
-//   - Tell policy violations from power losses and other failures (failure.go, pushhistory.go).
+//   - Tell policy violations from power losses and other failures (failure.go, pushhistory.go), and
+//     find the files of a violation (violatingfiles.go).
 //   - Compute each host's state (host.go, enforced.go, stall.go, imalog.go).
 //   - For hosts with attest_programs, answer their package lists and select their policies (programs.go,
 //     additions.go). Jobs in the background build those policies (policy*.go, hostpolicy.go, kernels.go), and the

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -23,18 +24,7 @@ type jobRunner struct {
 
 // runPolicyJobs gives each of the jobs a result.
 func (c *Controller) runPolicyJobs(ctx context.Context, jobs []*policyJob) {
-	err := catchPanic(c.log, func() error {
-		return c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
-			verifier, err := tenant.Verifier.Open(ctx)
-			if err != nil {
-				return err
-			}
-			defer verifier.Close()
-			r := &jobRunner{Controller: c, keylime: tenant, verifier: verifier}
-			r.runAll(ctx, jobs)
-			return nil
-		})
-	})
+	err := c.withRunner(ctx, func(r *jobRunner) { r.runAll(ctx, jobs) })
 	cause := cmp.Or(err, ctx.Err(), errPanic) // of each job that has no result
 	for _, job := range jobs {
 		if job.result.Load() == nil {
@@ -43,11 +33,26 @@ func (c *Controller) runPolicyJobs(ctx context.Context, jobs []*policyJob) {
 	}
 }
 
+// withRunner calls run with a connection of its own to the verifier.
+func (c *Controller) withRunner(ctx context.Context, run func(*jobRunner)) error {
+	return catchPanic(c.log, func() error {
+		return c.tenant.WithKeylime(ctx, func(tenant install.Tenant) error {
+			verifier, err := tenant.Verifier.Open(ctx)
+			if err != nil {
+				return err
+			}
+			defer verifier.Close()
+			run(&jobRunner{Controller: c, keylime: tenant, verifier: verifier})
+			return nil
+		})
+	})
+}
+
 // runAll builds all policies before it waits for any host's log.
 func (r *jobRunner) runAll(ctx context.Context, jobs []*policyJob) {
 	var mu sync.Mutex
 	var needLog []*policyJob
-	r.runEach(ctx, r.programs.buildSlots, jobs, func(job *policyJob) {
+	runEach(ctx, r.log, r.programs.buildSlots, jobs, func(job *policyJob) {
 		result, err := r.build(ctx, job, nil)
 		if !errors.Is(err, errNeedsLog) {
 			r.finish(ctx, job, result, err)
@@ -57,8 +62,8 @@ func (r *jobRunner) runAll(ctx context.Context, jobs []*policyJob) {
 		defer mu.Unlock()
 		needLog = append(needLog, job)
 	})
-	r.runEach(ctx, r.programs.logSlots, needLog, func(job *policyJob) {
-		log := r.readLog(ctx, job)
+	runEach(ctx, r.log, r.programs.logSlots, needLog, func(job *policyJob) {
+		log := r.readLog(ctx, job.uuid, job.address)
 		result, err := r.build(ctx, job, &log)
 		r.finish(ctx, job, result, err)
 	})
@@ -66,7 +71,7 @@ func (r *jobRunner) runAll(ctx context.Context, jobs []*policyJob) {
 
 // runEach calls work for each job, in one of the slots. It waits for only one slot at a time, so the jobs of
 // a later poll take turns with these.
-func (r *jobRunner) runEach(ctx context.Context, slots chan struct{}, jobs []*policyJob, work func(*policyJob)) {
+func runEach[Job any](ctx context.Context, log *slog.Logger, slots chan struct{}, jobs []Job, work func(Job)) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for _, job := range jobs {
@@ -77,7 +82,7 @@ func (r *jobRunner) runEach(ctx context.Context, slots chan struct{}, jobs []*po
 		}
 		running.Go(func() {
 			defer func() { <-slots }()
-			_ = catchPanic(r.log, func() error { // runPolicyJobs reports a job without a result
+			_ = catchPanic(log, func() error { // the caller notices a job without a result
 				work(job)
 				return nil
 			})
@@ -109,20 +114,20 @@ type hostLog struct {
 	err  error
 }
 
-func (r *jobRunner) readLog(ctx context.Context, job *policyJob) hostLog {
-	if job.uuid == "" {
+func (r *jobRunner) readLog(ctx context.Context, uuid, address string) hostLog {
+	if uuid == "" {
 		return hostLog{err: errors.New("the Keylime agent has not registered")}
 	}
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
-	registration, err := r.keylime.Registrar.Registration(ctx, job.uuid)
+	registration, err := r.keylime.Registrar.Registration(ctx, uuid)
 	if err != nil {
 		return hostLog{err: err}
 	}
 	if !registration.HasCertificate() { // any client can register, and a forged log could cause a wrong prune
 		return hostLog{err: errors.New("the Keylime agent has registered without mTLS")}
 	}
-	registration.IP = job.address // the host chooses the registered address
+	registration.IP = address // the host chooses the registered address
 	log, err := registration.IMALog(ctx, r.keylime.Bundle, r.keylime.Certificate, maxLogSize)
 	if err == nil && log.Gap != "" {
 		err = errors.New(log.Gap)

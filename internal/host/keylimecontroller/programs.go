@@ -39,11 +39,13 @@ type programsTracker struct {
 	hosts     map[string]*hostProgress // keyed by name
 	additions additionsTracker
 	sweeper   policySweeper
+	// fileSearches also covers the hosts with a named policy. It is keyed by the host's name.
+	fileSearches map[string]*fileSearch
 
-	ctx                  context.Context // ends at close
-	cancel               context.CancelFunc
-	batches              sync.WaitGroup
-	buildSlots, logSlots chan struct{}
+	ctx                                   context.Context // ends at close
+	cancel                                context.CancelFunc
+	batches                               sync.WaitGroup
+	buildSlots, logSlots, fileSearchSlots chan struct{}
 }
 
 func newProgramsTracker() *programsTracker {
@@ -52,6 +54,9 @@ func newProgramsTracker() *programsTracker {
 		additions:  additionsTracker{},
 		buildSlots: make(chan struct{}, maxConcurrentBuilds),
 		logSlots:   make(chan struct{}, maxConcurrentLogs),
+
+		fileSearches:    map[string]*fileSearch{},
+		fileSearchSlots: make(chan struct{}, maxConcurrentFileSearches),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t

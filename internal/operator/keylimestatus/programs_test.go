@@ -159,3 +159,24 @@ func TestViolationHintNamesAdditions(t *testing.T) {
 		t.Errorf("got %+v", a)
 	}
 }
+
+func TestViolationNamesItsFilesAndHintDoesNotAllowThem(t *testing.T) {
+	const reason = "ima.validation.ima-ng.not_in_allowlist"
+	files := keylimestate.NewViolatingFiles([]string{"/tmp/miner", "/a\n\x1b\u0430", "/c", "/d"})
+	for _, status := range []keylimestate.Status{
+		{State: keylimestate.Failing, Violation: true, Reason: reason, Policy: ownPolicy},
+		{State: keylimestate.GivenUp, Policy: ownPolicy}, // after a restore of the verifier's database
+	} {
+		a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked}, func(r *keylimestate.Record, _ *report.Report) {
+			r.Status = status
+			r.Violation = &keylimestate.Violation{Reason: reason, Files: files}
+		})
+		advice := a.Hint + a.Command
+		if !strings.Contains(a.Detail, `the host claims to have run "/tmp/miner", "/a\n\x1b\u0430", "/c" and 1 more`) || a.ViolatingFiles != files {
+			t.Errorf("%s: got %q", status.State, a.Detail)
+		}
+		if strings.Contains(advice, "runtime-policy add") || strings.Contains(advice, "miner") {
+			t.Errorf("%s: the advice is %q", status.State, advice)
+		}
+	}
+}
