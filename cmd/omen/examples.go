@@ -192,13 +192,15 @@ func (*createPolicyCommand) Examples() []clidoc.Example {
 
 func (*addToPolicyCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
-		{Purpose: "Allow updates before the hosts install them", Command: "omen runtime-policy add base *.deb"},
-		{Purpose: "Allow the files in the output of sha256sum", Command: "omen runtime-policy add base scripts.sha256"},
+		{Purpose: "Allow the scripts that node1 has in /usr/local/bin", Command: "omen runtime-policy add node1 --at /usr/local/bin scripts"},
+		{Purpose: "Allow the programs of an exported container", Command: "omen runtime-policy add node1 container.tar"},
+		{Purpose: "Allow updates in a named policy, before the hosts install them", Command: "omen runtime-policy add base *.deb"},
 	}
 }
 
 func (*checkPolicyCommand) Examples() []clidoc.Example {
 	return []clidoc.Example{
+		{Purpose: "List the files that have failed a host", Command: "omen runtime-policy check node1"},
 		{Purpose: "Find out whether a host would pass a policy", Command: "omen runtime-policy check base node1"},
 	}
 }

@@ -34,6 +34,12 @@ func loadConfig(profileName string) (config, error) {
 
 func workDir() string { return cmp.Or(os.Getenv("KEYLIME_DIR"), "/var/lib/keylime") }
 
+// IsConfiguredByEnvironment reports whether a variable changes the tenant's configuration on this machine.
+func IsConfiguredByEnvironment() bool {
+	return os.Getenv("KEYLIME_DIR") != "" ||
+		slices.ContainsFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "KEYLIME_TENANT_") })
+}
+
 func resolve(dir, name string) string {
 	if filepath.IsAbs(name) {
 		return filepath.Clean(name)

@@ -4,9 +4,11 @@ package keylimetenant
 
 import (
 	"context"
+	"encoding/json"
 	"maps"
 	"slices"
 
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
 
@@ -26,4 +28,22 @@ func (t *Tenant) NamedPolicies(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	return lists.Subtract(names, slices.Collect(maps.Keys(agents))...), nil
+}
+
+// AssignedPolicies returns the name of the runtime policy of each agent that the Keylime controller has added with
+// one, by UUID. The verifier does not reveal that name, so the controller stores it in the agent's metadata.
+func (t *Tenant) AssignedPolicies(ctx context.Context) (map[string]string, error) {
+	agents, err := t.verifier.Agents(ctx)
+	names := map[string]string{}
+	for uuid, agent := range agents {
+		var marker struct {
+			Keys   string `json:"omen_keys"`
+			Policy string `json:"policy"`
+		}
+		isMarked := json.Unmarshal([]byte(agent.Metadata), &marker) == nil && marker.Keys != ""
+		if isMarked && keylimestate.ValidPolicyName(marker.Policy) {
+			names[uuid] = marker.Policy
+		}
+	}
+	return names, err
 }

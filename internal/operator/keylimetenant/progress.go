@@ -30,6 +30,18 @@ func (t *Tenant) AttestedAgents(ctx context.Context) (uuids []string, err error)
 	return uuids, err
 }
 
+// Verdict returns "" if the verifier lacks the Keylime agent.
+func (t *Tenant) Verdict(ctx context.Context, uuid string) (keylimeapi.Verdict, error) {
+	if uuid == "" {
+		return "", nil
+	}
+	agent, err := t.verifier.Agent(ctx, uuid)
+	if keylimeapi.NotFound(err) {
+		return "", nil
+	}
+	return agent.Verdict, err
+}
+
 // AwaitAttestations waits until the verifier has accepted new evidence from each of the Keylime agents. It returns
 // the state of those that have failed or timed out, by UUID.
 func (t *Tenant) AwaitAttestations(ctx context.Context, uuids []string) (unattested map[string]string, err error) {

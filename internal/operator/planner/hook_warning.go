@@ -4,6 +4,7 @@ package planner
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 
@@ -55,15 +56,15 @@ func (p *hostPlanner) warnAboutHook(k settings.Key, path string, policy RuntimeP
 		return
 	}
 	name := policy.Name
-	problem := policy.String() + " does not list. Write"
+	problem := policy.String() + " does not list. First"
 	if !isKnown {
-		problem = "fails attestation unless the runtime policy lists it. If you have not done so, write"
+		problem = "fails attestation unless the runtime policy lists it. If you have not done so,"
 		if policy.IsManual {
 			name = "POLICY"
 		}
 	}
-	p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%s runs %s, which %s the sha256sum of a trusted copy to FILE, and first run on the tenant's host: %s",
-		k, path, problem, termsafe.Command("omen", "runtime-policy", "add", name, "FILE")))
+	p.diff.Warnings = lists.Union(p.diff.Warnings, fmt.Sprintf("%s runs %s, which %s allow a trusted copy in the directory DIR: %s",
+		k, path, problem, termsafe.Command("omen", "runtime-policy", "add", name, "--at", filepath.Dir(path), "DIR")))
 }
 
 // programOf returns the first item of a TOML array of strings, or "".

@@ -31,7 +31,7 @@ func TestFixedPolicyIsAcceptedOnlyIfItAllowsEverything(t *testing.T) {
 		"damaged":           {policy: signedPolicy("{")},
 	} {
 		verifier := fakeVerifier{"base": tc.policy}
-		c := &change{tenant: verifier, name: "base", wanted: rules{files: files, excludes: tc.excludes}}
+		c := &change{tenant: verifier, name: "base", wanted: Rules{files: files, excludes: tc.excludes}}
 		if _, err := c.allow(t.Context()); (err == nil) != tc.want || verifier["base"] != tc.policy {
 			t.Errorf("%s: got %v, and the verifier has %s", name, err, verifier["base"])
 		}
@@ -40,7 +40,7 @@ func TestFixedPolicyIsAcceptedOnlyIfItAllowsEverything(t *testing.T) {
 
 func TestPolicyOfUnknownNameNeedsEveryPolicyToAllow(t *testing.T) {
 	verifier := fakeVerifier{"new": `{"digests": {"/a": ["01"]}}`, "old": `{"digests": {"/a": ["02"]}}`}
-	wanted := rules{files: allowlist.List{{Path: "/a", Digest: "01"}: true}}
+	wanted := Rules{files: allowlist.List{{Path: "/a", Digest: "01"}: true}}
 	for _, tc := range []struct {
 		names []string
 		want  bool

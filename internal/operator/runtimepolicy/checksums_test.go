@@ -23,8 +23,7 @@ func TestEditedChecksumListGivesSameEntries(t *testing.T) {
 	for _, text := range []string{line, "\ufeff" + line + "\r\n", "\n" + line + " \n", "# our hooks\n" + line, strings.ToUpper(digest) + " */opt/tool"} {
 		file := filepath.Join(t.TempDir(), "list")
 		must.OK(t, os.WriteFile(file, []byte(text), 0o600))
-		got := allowlist.List{}
-		err := addSource(t.Context(), got, file)
+		got, err := readPrograms(t, "", file)
 		if err != nil || len(got) != 1 || !got[allowlist.Entry{Digest: digest, Path: "/opt/tool"}] {
 			t.Errorf("%q: got %v, %v", text, got, err)
 		}
@@ -35,7 +34,7 @@ func TestBootAggregateIsAllowedByItsDigest(t *testing.T) {
 	digest := strings.Repeat("ab", 32)
 	got := allowlist.List{}
 	must.OK(t, addChecksums(got, strings.NewReader(digest+"  boot_aggregate")))
-	if excludes := excludesFor(allowlist.Policy{}, got); len(got) != 1 || !got[allowlist.Entry{Digest: digest, Path: "boot_aggregate"}] || len(excludes) > 0 {
+	if excludes := got.ToolExcludes(); len(got) != 1 || !got[allowlist.Entry{Digest: digest, Path: "boot_aggregate"}] || len(excludes) > 0 {
 		t.Errorf("got %v, and the exclusions %q", got, excludes)
 	}
 }
@@ -55,7 +54,7 @@ func TestOutputOfSha256sumIsReadFromPipe(t *testing.T) {
 		command := exec.Command("sha256sum", append([]string{flag}, files...)...)
 		pipe := must.Get(command.StdoutPipe())(t).(*os.File)
 		must.OK(t, command.Start())
-		got, err := readSources(t.Context(), []string{fmt.Sprint("/dev/fd/", pipe.Fd())})
+		got, err := readPrograms(t, "", fmt.Sprint("/dev/fd/", pipe.Fd()))
 		must.OK(t, command.Wait())
 		if err != nil || !maps.Equal(got, want) {
 			t.Errorf("%s: got %v:\n%s", flag, err, got.Encode())

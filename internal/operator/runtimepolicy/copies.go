@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
@@ -25,7 +25,10 @@ const (
 	copyPollInterval = 2 * time.Second
 	// copyTimeout limits the wait for one copy. It allows for a controller on another machine, which notices a
 	// change only after five polls.
-	copyTimeout    = 10 * time.Minute
+	copyTimeout = 10 * time.Minute
+	// failingTimeout limits the wait for all failing hosts together. Only "omen runtime-policy check" needs their
+	// copies, because the controller updates a policy before it adds the agent again.
+	failingTimeout = 2 * time.Minute
 	commandTimeout = 10 * time.Second
 )
 
@@ -33,31 +36,32 @@ const (
 type fleetVerifier interface {
 	policyStore
 	Policies(ctx context.Context) ([]string, error)
-	AttestedAgents(ctx context.Context) ([]string, error)
+	AssignedPolicies(ctx context.Context) (map[string]string, error)
+	Verdict(ctx context.Context, uuid string) (keylimeapi.Verdict, error)
 }
 
-// awaitCopies waits until each attested host that has the named policy as its additions has all of its rules. It
-// calls wake if the controller may have work to do.
-func awaitCopies(ctx context.Context, verifier fleetVerifier, name string, wake func(context.Context)) error {
+// awaitCopies waits until each attested or failing host that has the named policy as its additions has all of its
+// rules. It calls wake if the controller may have work to do.
+func awaitCopies(ctx context.Context, verifier fleetVerifier, name string, wake func(context.Context)) (warnings []string, err error) {
 	names, err := verifier.Policies(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	copies := lists.Filter(names, keylimestate.IsHostPolicy)
 	if len(copies) == 0 && name != keylimestate.LocalPolicy {
-		return nil
+		return nil, nil
 	}
 	wake(ctx) // also for a host that gets its first copy only now
-	w := copyWaiter{verifier: verifier, name: name}
+	w := &copyWaiter{verifier: verifier, name: name, start: time.Now()}
 	if w.additions, err = readEnforced(ctx, verifier, name); err != nil {
-		return err
+		return nil, err
 	}
 	for _, hostPolicy := range copies {
 		if err := w.await(ctx, hostPolicy); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	return nil
+	return w.warnings, nil
 }
 
 // A copyWaiter waits for the copies of one policy.
@@ -65,9 +69,12 @@ type copyWaiter struct {
 	verifier  fleetVerifier
 	name      string
 	additions allowlist.Policy
+	start     time.Time
+
+	warnings []string
 }
 
-func (w copyWaiter) await(ctx context.Context, hostPolicy string) error {
+func (w *copyWaiter) await(ctx context.Context, hostPolicy string) error {
 	deadline := time.Now().Add(copyTimeout)
 	for {
 		requested := time.Now()
@@ -87,8 +94,8 @@ func (w copyWaiter) await(ctx context.Context, hostPolicy string) error {
 }
 
 // findOutdatedAgent returns the UUID of the Keylime agent that a host's policy is for, or "" if there is nothing
-// to wait for. A host that is not attested, such as one that is off, runs nothing that the verifier sees.
-func (w copyWaiter) findOutdatedAgent(ctx context.Context, hostPolicy string) (string, error) {
+// to wait for. A host that is neither attested nor failing, such as one that is off, runs nothing that the verifier sees.
+func (w *copyWaiter) findOutdatedAgent(ctx context.Context, hostPolicy string) (string, error) {
 	policy, err := readEnforced(ctx, w.verifier, hostPolicy)
 	switch {
 	case errors.Is(err, keylimetenant.ErrNoPolicy): // deleted since the verifier listed it
@@ -98,14 +105,17 @@ func (w copyWaiter) findOutdatedAgent(ctx context.Context, hostPolicy string) (s
 	case policy.Origin.Additions != w.name, policy.CheckIncludes(w.additions) == nil:
 		return "", nil
 	}
-	attested, err := w.verifier.AttestedAgents(ctx)
-	if err != nil {
-		return "", fmt.Errorf("list the Keylime agents: %w", err)
+	agent := policy.Origin.Agent
+	verdict, err := w.verifier.Verdict(ctx, agent)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("read the Keylime agent %s: %w", agent, err)
+	case verdict == keylimeapi.VerdictFailed && time.Since(w.start) > failingTimeout:
+		w.warnings = append(w.warnings, "the policy of the failing Keylime agent "+agent+" does not have the change yet")
+	case verdict == keylimeapi.VerdictFailed, verdict == keylimeapi.VerdictAttested:
+		return agent, nil
 	}
-	if !slices.Contains(attested, policy.Origin.Agent) {
-		return "", nil
-	}
-	return policy.Origin.Agent, nil
+	return "", nil
 }
 
 // wakeController makes omen-agent on this machine read the additions now. A failure only delays the copies.

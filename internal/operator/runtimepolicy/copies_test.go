@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
@@ -20,11 +21,12 @@ import (
 
 var hostPolicy = keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)
 
-// A changingVerifier has one attested agent, and other policies from a later time on.
+// A changingVerifier has an attested and a failing agent, and other policies from a later time on.
 type changingVerifier struct {
 	faultyVerifier
 	later     faultyVerifier
 	changesAt time.Time
+	assigned  map[string]string
 }
 
 func (v changingVerifier) Policy(ctx context.Context, name string) ([]byte, error) {
@@ -38,11 +40,15 @@ func (v changingVerifier) Policies(context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(v.fakeVerifier)), nil
 }
 
-func (changingVerifier) AttestedAgents(context.Context) ([]string, error) {
-	return []string{"attested"}, nil
+func (v changingVerifier) AssignedPolicies(context.Context) (map[string]string, error) {
+	return v.assigned, nil
 }
 
-func TestAddWaitsOnlyForCopiesOfAttestedHosts(t *testing.T) {
+func (changingVerifier) Verdict(_ context.Context, uuid string) (keylimeapi.Verdict, error) {
+	return map[string]keylimeapi.Verdict{"attested": keylimeapi.VerdictAttested, "failing": keylimeapi.VerdictFailed, "off": keylimeapi.VerdictGivenUp}[uuid], nil
+}
+
+func TestAddWaitsOnlyForCopiesOfAttestedAndFailingHosts(t *testing.T) {
 	encode := func(p allowlist.Policy) string { return string(must.Get(p.Encode())(t)) }
 	copyOf := func(additions, agent string, paths ...string) faultyVerifier {
 		policy := allowlist.HostPolicy(allowlist.Policy{Files: listOf(paths...)}, listOf("/usr/bin/ls"), allowlist.Origin{Additions: additions, Agent: agent})
@@ -54,21 +60,24 @@ func TestAddWaitsOnlyForCopiesOfAttestedHosts(t *testing.T) {
 		first, later faultyVerifier
 		want         time.Duration
 		wantError    bool
+		wantWarnings int
 	}{
-		"updated":         {first: outdated(), later: copyOf("base", "attested", "/a", marker), want: change},
-		"changed again":   {first: outdated(), later: copyOf("base", "attested", "/a", marker, "/b"), want: change},
-		"deleted":         {first: outdated(), want: change},
-		"unreadable":      {first: outdated(), later: faultyVerifier{failures: map[string]error{hostPolicy: errors.New("down")}}, want: change, wantError: true},
-		"never updated":   {first: outdated(), later: outdated(), want: copyTimeout + copyPollInterval, wantError: true},
-		"current":         {first: copyOf("base", "attested", "/a", marker)},
-		"other additions": {first: copyOf("omen-local", "attested")},
-		"host is off":     {first: copyOf("base", "off")},
+		"updated":                    {first: outdated(), later: copyOf("base", "attested", "/a", marker), want: change},
+		"changed again":              {first: outdated(), later: copyOf("base", "attested", "/a", marker, "/b"), want: change},
+		"deleted":                    {first: outdated(), want: change},
+		"unreadable":                 {first: outdated(), later: faultyVerifier{failures: map[string]error{hostPolicy: errors.New("down")}}, want: change, wantError: true},
+		"never updated":              {first: outdated(), later: outdated(), want: copyTimeout + copyPollInterval, wantError: true},
+		"current":                    {first: copyOf("base", "attested", "/a", marker)},
+		"other additions":            {first: copyOf("omen-local", "attested")},
+		"failing":                    {first: copyOf("base", "failing"), later: copyOf("base", "failing", "/a", marker), want: change},
+		"failing, and never updated": {first: copyOf("base", "failing"), later: copyOf("base", "failing"), want: failingTimeout + copyPollInterval, wantWarnings: 1},
+		"host is off":                {first: copyOf("base", "off")},
 	} {
 		tc.first.fakeVerifier["base"] = encode(allowlist.Policy{Files: listOf("/a", marker)})
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			err := awaitCopies(t.Context(), changingVerifier{tc.first, tc.later, start.Add(change)}, "base", func(context.Context) {})
-			if got := time.Since(start); got != tc.want || (err != nil) != tc.wantError {
+			warnings, err := awaitCopies(t.Context(), changingVerifier{tc.first, tc.later, start.Add(change), nil}, "base", func(context.Context) {})
+			if got := time.Since(start); got != tc.want || (err != nil) != tc.wantError || len(warnings) != tc.wantWarnings {
 				t.Errorf("%s: returned %v after %s, want %s", name, err, got, tc.want)
 			}
 		})
@@ -85,7 +94,7 @@ func TestControllerIsWokenOnlyForAdditions(t *testing.T) {
 			verifier.fakeVerifier[name] = oldPolicy
 		}
 		isWoken := false
-		must.OK(t, awaitCopies(t.Context(), verifier, tc.policies[0], func(context.Context) { isWoken = true }))
+		must.Get(awaitCopies(t.Context(), verifier, tc.policies[0], func(context.Context) { isWoken = true }))(t)
 		if isWoken != tc.want {
 			t.Errorf("%q: woken: %t", tc.policies, isWoken)
 		}
@@ -95,7 +104,7 @@ func TestControllerIsWokenOnlyForAdditions(t *testing.T) {
 func TestAddCreatesOnlyLocalPolicy(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	add := func(verifier faultyVerifier, name string) (Result, error) {
-		return (&change{tenant: verifier, name: name, wanted: rules{files: listOf("/a", "deb:tool:all:1")}}).add(t.Context())
+		return (&change{tenant: verifier, name: name, wanted: Rules{files: listOf("/a", "deb:tool:all:1")}}).add(t.Context())
 	}
 	verifier := faultyVerifier{fakeVerifier{}, map[string]error{"omen-local": errors.New("down")}}
 	if _, err := add(verifier, "base"); !errors.Is(err, keylimetenant.ErrNoPolicy) {
@@ -116,7 +125,7 @@ func TestHostsOwnPolicyIsNeverWritten(t *testing.T) {
 	in := Inputs{Excludes: []string{"/opt/"}}
 	_, createErr := Create(t.Context(), keylimestate.HostPolicyPrefix+strings.Repeat("b", 64), in)
 	_, replaceErr := Replace(t.Context(), hostPolicy, in, nil)
-	_, addErr := Allow(t.Context(), hostPolicy, in)
+	_, addErr := Allow(t.Context(), hostPolicy, Rules{})
 	for _, err := range []error{createErr, replaceErr, addErr} {
 		if err == nil || !strings.Contains(err.Error(), "Omen builds the policies") {
 			t.Errorf("got %v", err)

@@ -29,7 +29,7 @@ func readEnforced(ctx context.Context, tenant policyStore, name string) (allowli
 }
 
 // isAllowedBy reports whether a policy lists or excludes each of the files, and has the exclusions and keys.
-func (r rules) isAllowedBy(policy allowlist.Policy) bool {
+func (r Rules) isAllowedBy(policy allowlist.Policy) bool {
 	m, _ := allowlist.NewMatcher(policy) // an exclusion that omen cannot evaluate allows nothing
 	for file := range r.files.WithoutMarkers() {
 		if !policy.Files[file] && !m.Excludes(file.Path) {
@@ -42,7 +42,7 @@ func (r rules) isAllowedBy(policy allowlist.Policy) bool {
 // CheckAllAllow returns an error unless every named policy in the verifier allows the programs of a source.
 // That includes the policy of any Keylime agent for which the verifier does not reveal the name.
 func CheckAllAllow(ctx context.Context, source string) error {
-	wanted, err := Inputs{Sources: []string{source}}.read(ctx)
+	wanted, err := Inputs{Sources: []string{source}}.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func CheckAllAllow(ctx context.Context, source string) error {
 	return checkEachAllows(ctx, tenant, slices.DeleteFunc(names, keylimestate.IsHostPolicy), wanted)
 }
 
-func checkEachAllows(ctx context.Context, tenant policyStore, names []string, wanted rules) error {
+func checkEachAllows(ctx context.Context, tenant policyStore, names []string, wanted Rules) error {
 	if len(names) == 0 {
 		return errors.New("the verifier has no named runtime policy")
 	}

@@ -5,7 +5,6 @@ package runtimepolicy
 import (
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 	"unicode"
 
@@ -17,13 +16,13 @@ const publicExclusionHint = "start each exclusion with the full path of a direct
 	"If a service runs what it unpacks, give it a temporary directory of its own, as with TMPDIR, and exclude that. " +
 	`See "Exclude generated programs" in /usr/share/doc/omen/docs/keylime.md`
 
-// excludesFor returns the exclusions that a policy gains with the added files. A policy that
-// [Create] did not make gains none, because its author has chosen what to exclude.
-func excludesFor(policy allowlist.Policy, added allowlist.List) []string {
-	if !slices.Contains(policy.Excludes, allowlist.BootAggregateExclusion) {
-		return nil
+func checkExcludes(patterns []string) error {
+	for _, pattern := range patterns {
+		if err := checkExclude(pattern); err != nil {
+			return err
+		}
 	}
-	return added.ToolExcludes()
+	return nil
 }
 
 // checkExclude rejects a pattern that could let every user run any program, or that the verifier cannot use.

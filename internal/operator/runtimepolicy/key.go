@@ -28,11 +28,7 @@ type signingKey struct {
 	file []byte // as the operator has passed it, because a certificate determines the key's ID
 }
 
-func readKey(file string) (signingKey, error) {
-	content, err := safefs.ReadFile(file, maxKeySize)
-	if err != nil {
-		return signingKey{}, err
-	}
+func parseKey(content []byte) (signingKey, error) {
 	data := content
 	if block, rest := pem.Decode(data); block != nil && !bytes.Contains(rest, []byte("-----BEGIN")) {
 		data = block.Bytes

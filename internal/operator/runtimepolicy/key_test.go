@@ -47,7 +47,7 @@ func TestIncompleteKeyringIsNotStored(t *testing.T) {
 	for built, wantStored := range map[string]bool{oldKey + ", " + newKey: true, oldKey: false, newKey: false} {
 		replaceKeylimePolicy(t, "#!/bin/sh\nprintf %s '"+policyWith(built)+`' >"$4"`)
 		verifier := fakeVerifier{"base": policyWith(oldKey)}
-		c := &change{tenant: verifier, name: "base", wanted: rules{keys: []signingKey{{der: "new"}}}}
+		c := &change{tenant: verifier, name: "base", wanted: Rules{keys: []signingKey{{der: "new"}}}}
 		_, err := c.add(t.Context())
 		if isStored := verifier["base"] != policyWith(oldKey); isStored != wantStored || (err == nil) != wantStored {
 			t.Errorf("%s: got %v, and the verifier has %s", built, err, verifier["base"])
@@ -57,7 +57,7 @@ func TestIncompleteKeyringIsNotStored(t *testing.T) {
 
 func TestOnlyKeysNeedKeylimePolicy(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	wanted := rules{files: listOf("/a"), excludes: []string{"/opt/"}}
+	wanted := Rules{files: listOf("/a"), excludes: []string{"/opt/"}}
 	must.Get(wanted.addTo(t.Context(), basePolicy()))(t)
 	wanted.keys = []signingKey{{der: "new"}}
 	if _, err := wanted.addTo(t.Context(), basePolicy()); err == nil || !strings.Contains(err.Error(), "keylime-policy is not in PATH") {

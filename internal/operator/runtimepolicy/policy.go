@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
@@ -16,20 +15,6 @@ import (
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/termsafe"
 )
-
-// Inputs describes what a policy is to allow.
-type Inputs struct {
-	Sources  []string // .deb files, .rpm files, lists in sha256sum format, and root file systems
-	Excludes []string // regular expressions for the paths that are not checked
-	KeyFiles []string // certificates or public keys for IMA file signatures
-}
-
-// rules is the content of [Inputs].
-type rules struct {
-	files    allowlist.List
-	excludes []string
-	keys     []signingKey
-}
 
 // Result describes a stored policy.
 type Result struct {
@@ -66,7 +51,7 @@ type policyStore interface {
 type change struct {
 	tenant  policyStore
 	name    string
-	wanted  rules
+	wanted  Rules
 	confirm func(warnings []string) error // see [Replace]
 
 	existing []byte           // JSON of the policy that is overwritten, or nil
@@ -74,15 +59,14 @@ type change struct {
 }
 
 func runChange(ctx context.Context, name string, in Inputs, apply func(*change, context.Context) (Result, error)) (Result, error) {
-	if err := checkName(name); err != nil {
+	if err := CheckEditable(name); err != nil {
 		return Result{}, err
 	}
-	if keylimestate.IsHostPolicy(name) {
-		return Result{}, errhint.Errorf(`to allow programs on a host with attest_programs, name the policy in its attest setting, or `+keylimestate.LocalPolicy+` for attest = true`,
-			"cannot change the runtime policy %q: Omen builds the policies that are named after a TPM ID", name)
-	}
-	wanted, err := in.read(ctx)
+	wanted, err := in.Read(ctx)
 	if err != nil {
+		return Result{}, err
+	}
+	if err := wanted.checkComplete(); err != nil {
 		return Result{}, err
 	}
 	tenant, err := keylimetenant.Open(ctx)
@@ -93,22 +77,13 @@ func runChange(ctx context.Context, name string, in Inputs, apply func(*change, 
 	return apply(&change{tenant: tenant, name: name, wanted: wanted}, ctx)
 }
 
-func (in Inputs) read(ctx context.Context) (r rules, err error) {
-	for _, pattern := range in.Excludes {
-		if err := checkExclude(pattern); err != nil {
-			return r, err
-		}
+// CheckEditable returns an error unless an operator may change a policy with that name.
+func CheckEditable(name string) error {
+	if keylimestate.IsHostPolicy(name) {
+		return errhint.Errorf(`to allow programs on a host with attest_programs, name that host`,
+			"cannot change the runtime policy %q: Omen builds the policies that are named after a TPM ID", name)
 	}
-	r.excludes = in.Excludes
-	for _, file := range in.KeyFiles {
-		key, err := readKey(file)
-		if err != nil {
-			return r, fmt.Errorf("read %s: %w", file, err)
-		}
-		r.keys = append(r.keys, key)
-	}
-	r.files, err = readSources(ctx, in.Sources)
-	return r, err
+	return checkName(name)
 }
 
 func checkName(name string) error {
@@ -121,14 +96,6 @@ func checkName(name string) error {
 // basePolicy returns the start of each new policy, which allows no program.
 func basePolicy() allowlist.Policy {
 	return allowlist.Policy{Excludes: []string{allowlist.BootAggregateExclusion}}
-}
-
-// addTo returns a policy that also has the rules.
-func (r rules) addTo(ctx context.Context, policy allowlist.Policy) (_ allowlist.Policy, err error) {
-	policy.Excludes = lists.Union(policy.Excludes, slices.Concat(excludesFor(policy, r.files), r.excludes)...)
-	policy.Files = policy.Files.Union(r.files)
-	policy.Keyring, err = extendKeyring(ctx, policy, r.keys)
-	return policy, err
 }
 
 func (c *change) create(ctx context.Context) (Result, error) {
@@ -202,6 +169,9 @@ func usesOtherAlgorithm(policy allowlist.Policy) bool {
 	return len(policy.Files) > 0
 }
 
+// errPlaceholder marks the empty policy that the verifier keeps under the UUID of an agent.
+var errPlaceholder = errors.New("it lists no files")
+
 func (c *change) loadExisting(ctx context.Context) (err error) {
 	if c.existing, err = c.tenant.Policy(ctx, c.name); err != nil {
 		return err
@@ -210,7 +180,7 @@ func (c *change) loadExisting(ctx context.Context) (err error) {
 		return c.cannotChange(err)
 	}
 	if c.before.IsPlaceholder() { // the verifier checks no IMA log against it
-		return c.cannotChange(errors.New("it lists no files"))
+		return c.cannotChange(errPlaceholder)
 	}
 	return nil
 }

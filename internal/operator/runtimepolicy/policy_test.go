@@ -21,7 +21,7 @@ func TestUnsuitablePolicyIsNotExtended(t *testing.T) {
 		`{"digests": `: "unexpected end",
 	} {
 		verifier := fakeVerifier{"base": policy}
-		c := &change{tenant: verifier, name: "base", wanted: rules{files: listOf("/new")}}
+		c := &change{tenant: verifier, name: "base", wanted: Rules{files: listOf("/new")}}
 		if _, err := c.add(t.Context()); err == nil || !strings.Contains(err.Error(), want) || verifier["base"] != policy {
 			t.Errorf("%s: got %v, want %q", policy, err, want)
 		}
@@ -70,7 +70,7 @@ func (overwrittenVerifier) StorePolicy(context.Context, string, []byte, bool) er
 func TestLostUpdateIsReported(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	verifier := overwrittenVerifier{fakeVerifier{"base": string(must.Get(allowlist.Policy{Files: listOf("/old")}.Encode())(t))}}
-	c := &change{tenant: verifier, name: "base", wanted: rules{files: listOf("/new")}}
+	c := &change{tenant: verifier, name: "base", wanted: Rules{files: listOf("/new")}}
 	if _, err := c.add(t.Context()); err == nil || !strings.Contains(err.Error(), "it lacks 1 digest") {
 		t.Errorf("got %v", err)
 	}
@@ -78,7 +78,7 @@ func TestLostUpdateIsReported(t *testing.T) {
 
 func TestExclusionsAvoidPublicDirectories(t *testing.T) {
 	for _, pattern := range []string{"", ".*", "/", "^/tmp/x", "/var/tmp/dracut", "/var/.*", "/opt/a|/tmp/b", "(?i)/TMP/", "memfd:x", "/opt/a\n/tmp/", " /tmp/", "/opt)|(/tmp"} {
-		if _, err := (Inputs{Excludes: []string{pattern}}).read(t.Context()); err == nil {
+		if _, err := (Inputs{Excludes: []string{pattern}}).Read(t.Context()); err == nil {
 			t.Errorf("%q is accepted", pattern)
 		}
 	}
@@ -89,12 +89,22 @@ func TestExclusionsAvoidPublicDirectories(t *testing.T) {
 }
 
 func TestOnlyNeededExclusionsAreAdded(t *testing.T) {
-	files := listOf("/usr/bin/dracut", "/usr/bin/ls")
-	if got := excludesFor(basePolicy(), files); len(got) != 1 || !strings.HasPrefix(got[0], "/var/cache/dracut") {
+	image := t.TempDir()
+	writeFile(t, image+"/usr/bin/dracut", program, 0o755)
+	gained := func(policy allowlist.Policy, in Inputs) []string {
+		after := must.Get(must.Get(in.Read(t.Context()))(t).addTo(t.Context(), policy))(t)
+		return after.Excludes[len(policy.Excludes):]
+	}
+	if got := gained(basePolicy(), Inputs{Sources: []string{image}}); len(got) != 1 || !strings.HasPrefix(got[0], "/var/cache/dracut") {
 		t.Errorf("Omen's policy gains %q", got)
 	}
-	if got := excludesFor(allowlist.Policy{}, files); got != nil {
+	if got := gained(allowlist.Policy{}, Inputs{Sources: []string{image}}); len(got) > 0 {
 		t.Errorf("another tool's policy gains %q", got)
+	}
+	for _, in := range []Inputs{{Sources: []string{image + "/usr/bin"}, At: "/usr/bin"}, {Sources: []string{writeTar(t, "usr/bin/dracut")}}} {
+		if got := gained(basePolicy(), in); len(got) > 0 {
+			t.Errorf("%+v adds %q", in, got)
+		}
 	}
 }
 
@@ -119,7 +129,7 @@ func TestDeclinedReplacementStoresNothing(t *testing.T) {
 	const existing = `{"digests": {"/old": ["00"]}}`
 	declined := errors.New("declined")
 	verifier := fakeVerifier{"base": existing}
-	c := &change{tenant: verifier, name: "base", wanted: rules{files: allowlist.List{{Path: "/new"}: true}}, confirm: func([]string) error { return declined }}
+	c := &change{tenant: verifier, name: "base", wanted: Rules{files: allowlist.List{{Path: "/new"}: true}}, confirm: func([]string) error { return declined }}
 	if _, err := c.replace(t.Context()); !errors.Is(err, declined) || verifier["base"] != existing {
 		t.Errorf("got %v, and the verifier has %s", err, verifier["base"])
 	}

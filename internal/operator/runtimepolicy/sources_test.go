@@ -41,6 +41,11 @@ func newTree(t *testing.T) string {
 	return dir
 }
 
+func readPrograms(t testing.TB, at string, sources ...string) (allowlist.List, error) {
+	rules, err := Inputs{Sources: sources, At: at}.Read(t.Context())
+	return rules.files, err
+}
+
 // wantPrograms checks that source has exactly the programs of newTree and the additional paths.
 func wantPrograms(t *testing.T, source string, additional ...string) {
 	t.Helper()
@@ -48,14 +53,14 @@ func wantPrograms(t *testing.T, source string, additional ...string) {
 	for _, path := range append(additional, "/usr/bin/it's_a_tool", "/usr/sbin/daemon", "/usr/bin/hardlink", "/lib/libx.so.1") {
 		want[allowlist.Entry{Path: path, Digest: fmt.Sprintf("%x", sha256.Sum256([]byte(program)))}] = true
 	}
-	if got := must.Get(readSources(t.Context(), []string{source}))(t).WithoutMarkers(); !maps.Equal(got, want) {
+	if got := must.Get(readPrograms(t, "", source))(t).WithoutMarkers(); !maps.Equal(got, want) {
 		t.Errorf("got:\n%swant:\n%s", got.Encode(), want.Encode())
 	}
 }
 
 func wantError(t *testing.T, source, want string) {
 	t.Helper()
-	_, err := readSources(t.Context(), []string{source})
+	_, err := readPrograms(t, "", source)
 	if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), source) {
 		t.Errorf("%s: got %v, want %q", source, err, want)
 	}
@@ -148,7 +153,10 @@ func TestUnsuitableSourcesAreRejected(t *testing.T) {
 	image := newTree(t)
 	wantError(t, image+"/missing.deb", "no such file")
 	wantError(t, image+"/usr/share/data", "line 1 is not in the format")
-	wantError(t, image+"/usr", "not a root file system")
+	wantError(t, image+"/usr/share", "it has no programs")
+	if _, err := Create(t.Context(), "base", Inputs{Sources: []string{image + "/usr"}}); err == nil || !strings.Contains(err.Error(), "not a root file system") {
+		t.Errorf("got %v", err)
+	}
 	writeFile(t, image+"/usr/bin/two\nlines", program, 0o755)
 	wantError(t, image, "cannot hold the file name")
 	writeFile(t, image+"/proc/self", "", 0o644)

@@ -3,7 +3,8 @@
 // Package tenanthost reads and extends Keylime's runtime policies for "omen plan", "omen apply" and omen-setup.
 //
 // Only the tenant may do that, and the tenant of another fleet may be on this machine. The package therefore
-// works only on a host that has tenant in the fleet file. Start reading at [Policies.Guard].
+// works only on a host that has tenant in the fleet file. Start reading at [Policies.Guard]. [Commands] takes
+// "omen runtime-policy add" and "check" to that host.
 package tenanthost
 
 import (
@@ -73,7 +74,7 @@ func (p *Policies) AllowSaved(ctx context.Context, policy planner.RuntimePolicy,
 	if err == nil {
 		return nil
 	}
-	hint := fmt.Sprintf(`to continue without it, pass %s to "omen runtime-policy add" on the tenant's host yourself, and add --skip-policy`, saved.File)
+	hint := fmt.Sprintf(`to continue without it, pass %s to "omen runtime-policy add" yourself, and add --skip-policy`, saved.File)
 	// The cause is not wrapped, for the same reason as in Guard.
 	return errhint.Errorf(strings.TrimSpace(errhint.Of(err)+"\n"+hint), "cannot allow %s in %s: %s", saved, policy, err.Error())
 }
