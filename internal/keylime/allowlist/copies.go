@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/util/lazyregexp"
 	"funlab.casa/omen/internal/util/shellscan"
 )
 
@@ -23,20 +24,40 @@ const (
 // A copyCommand copies the files that match source to target.
 type copyCommand struct{ source, target string }
 
-// findCopyCommands returns the calls of cp, install and ucf whose paths are absolute and known.
+// findCopyCommands returns the calls that give a file a further path, if their directories are absolute and known.
 func findCopyCommands(script string) (found []copyCommand) {
 	for _, command := range shellscan.Commands(script, map[string]string{"DPKG_ROOT": ""}) {
-		if !slices.Contains([]string{"cp", "install", "ucf"}, path.Base(command[0])) {
+		if !isCopy(command) {
 			continue
 		}
 		sources, target := splitOperands(command[1:])
 		for _, source := range sources {
-			if isKnownPath(source) && isKnownPath(target) {
-				found = append(found, copyCommand{path.Clean(source), path.Clean(target)})
+			c := newCopyCommand(source, target)
+			if isKnownPath(c.source) && isKnownPath(c.target) {
+				found = append(found, c)
 			}
 		}
 	}
 	return found
+}
+
+var symbolicOption = lazyregexp.New(`^(?:-\w*s\w*|--symbolic)$`)
+
+// isCopy includes a hard link, which IMA logs under its own path.
+func isCopy(command shellscan.Command) bool {
+	name := path.Base(command[0])
+	if name == "ln" {
+		return !slices.ContainsFunc(command, symbolicOption.MatchString)
+	}
+	return slices.Contains([]string{"cp", "install", "mv", "ucf"}, name)
+}
+
+// newCopyCommand takes "cp /a/$name /b/$name" for a copy of any file in /a to /b.
+func newCopyCommand(source, target string) copyCommand {
+	if path.Base(source) == shellscan.Unknown && path.Base(target) == shellscan.Unknown {
+		return copyCommand{path.Join(path.Dir(source), "*"), path.Dir(target)}
+	}
+	return copyCommand{path.Clean(source), path.Clean(target)}
 }
 
 // splitOperands may return an option's value as a source. That value names no program.
@@ -74,7 +95,7 @@ func (l List) addCopies(commands []copyCommand, layout Layout) {
 	if len(commands) == 0 {
 		return
 	}
-	programs := l.sorted()
+	programs := l.sorted() // and the copies so far, which a later command may copy again
 	limit := len(l) + maxCopies
 	for _, command := range commands[:min(len(commands), maxCopyCommands)] {
 		for _, e := range programs {
@@ -82,7 +103,11 @@ func (l List) addCopies(commands []copyCommand, layout Layout) {
 				if len(l) >= limit {
 					return
 				}
+				before := len(l)
 				_ = l.Add(e.Digest, layout.Paths(target)...) // no policy can allow a path that Add rejects
+				if len(l) > before {
+					programs = append(programs, Entry{Path: LoggedPath(target), Digest: e.Digest})
+				}
 			}
 		}
 	}

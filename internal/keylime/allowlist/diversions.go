@@ -27,9 +27,5 @@ func (l List) OnHost(name string, diversions Diversions) List {
 			}
 		}
 	}
-	programs := l.WithEmptyMemory()
-	if len(diverted) == 0 {
-		return programs
-	}
-	return programs.Union(diverted)
+	return l.WithEmptyMemory().WithClones().with(diverted)
 }

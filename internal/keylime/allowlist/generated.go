@@ -5,6 +5,7 @@ package allowlist
 import (
 	"path"
 	"slices"
+	"strings"
 )
 
 // This file covers what tools run without having it in their package. test/cmd/packagesweep finds such tools.
@@ -38,9 +39,8 @@ func (l List) ToolExcludes() (patterns []string) {
 	return slices.Compact(patterns)
 }
 
-// erlangMemory has the digests of the zeros in Erlang's memory files. Its compiler maps such a file as executable
-// before it writes code to it, and IMA measures the file only then. The first file is one page long.
-var erlangMemory = []string{
+// emptyMemory has the digests of files of only zeros, in the sizes of a page and of Erlang's further memory.
+var emptyMemory = []string{
 	"ad7facb2586fc6e966c004d7d1d16b024f5805ff7cb47c7a85dabd8b48892ca7", // 4 KiB
 	"4fe7b59af6de3b665b67788cc2f99892ab827efae3a467342b3bb4e3bc8e5bfe", // 16 KiB
 	"de2f256064a0af797747c2b97505dc0b9f3df0de4f489eac731c23ae9ca9cc31", // 64 KiB
@@ -50,20 +50,57 @@ var erlangMemory = []string{
 	"3b6a07d0d404fab4e23b6d34bc6696a6a312dd92821332385e5af7c01c421351", // 64 MiB
 }
 
+// emptyMemoryName returns the name of the memory file that a program maps as executable before it writes code to
+// it, or "". IMA measures the file only then. libffi needs one in a unit with MemoryDenyWriteExecute.
+func emptyMemoryName(program string) string {
+	switch base := path.Base(program); {
+	case base == "beam.smp": // Erlang
+		return "memfd:vmem"
+	case strings.HasPrefix(base, "libffi.so."):
+		return "memfd:libffi"
+	}
+	return ""
+}
+
 // WithEmptyMemory also allows the empty memory files that the list's programs map as executable. It returns l
 // itself if there are none.
 func (l List) WithEmptyMemory() List {
 	memory := List{}
 	for e := range l {
-		if path.Base(e.Path) != "beam.smp" {
+		name := emptyMemoryName(e.Path)
+		if name == "" {
 			continue
 		}
-		for _, digest := range erlangMemory {
-			memory[Entry{Path: "memfd:vmem", Digest: digest}] = true
+		for _, digest := range emptyMemory {
+			memory[Entry{Path: name, Digest: digest}] = true
 		}
 	}
-	if len(memory) == 0 {
+	return l.with(memory)
+}
+
+// cloneNames maps each container runtime to the names of the read-only copy that it makes of itself, and then runs.
+// runc 1.2 and later use an overlay that is mounted nowhere, so IMA logs no directory.
+var cloneNames = map[string][]string{
+	"crun": {"memfd:crun_cloned:/proc/self/exe"},
+	"runc": {"memfd:runc_cloned:/proc/self/exe", "runc"},
+}
+
+// WithClones also allows the list's container runtimes under the names of their copies. It returns l itself if
+// there are none.
+func (l List) WithClones() List {
+	clones := List{}
+	for e := range l {
+		for _, name := range cloneNames[path.Base(e.Path)] {
+			clones[Entry{Path: name, Digest: e.Digest}] = true
+		}
+	}
+	return l.with(clones)
+}
+
+// with is like [List.Union], but saves the copy if other is empty.
+func (l List) with(other List) List {
+	if len(other) == 0 {
 		return l
 	}
-	return l.Union(memory)
+	return l.Union(other)
 }

@@ -100,6 +100,14 @@ func TestContainerWithErlangMayMapItsEmptyMemory(t *testing.T) {
 	}
 }
 
+func TestRuntimeGetsNamesOfItsCloneOnlyWithoutPlace(t *testing.T) {
+	for at, want := range map[string]string{"": "/runc memfd:runc_cloned:/proc/self/exe runc", "/srv": "/srv/runc"} {
+		if got := pathsOf(must.Get(readPrograms(t, at, writeTar(t, "runc")))(t)); got != want {
+			t.Errorf("at %q: got %s", at, got)
+		}
+	}
+}
+
 func TestUnsuitableArchiveIsRejected(t *testing.T) {
 	whole := tarOf(t, "a", "b")
 	for _, tc := range []struct {

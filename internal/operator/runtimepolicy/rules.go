@@ -57,6 +57,9 @@ func (in Inputs) Read(ctx context.Context) (Rules, error) {
 		if err != nil {
 			return Rules{}, fmt.Errorf("read %s: %w", name, explainMissingTool(err))
 		}
+		if at == "" { // a clone's name is outside any place
+			s.programs = s.programs.WithClones()
+		}
 		maps.Copy(r.files, s.programs.WithEmptyMemory())
 		r.toolExcludes = lists.Union(r.toolExcludes, s.toolExcludes()...)
 		r.sourceKinds = append(r.sourceKinds, s.kind)

@@ -118,6 +118,9 @@ func (m *measurer) measure(link string) (interpreter string, err error) {
 		return "", nil //nolint:nilerr // the process is gone, or its call fails
 	}
 	version := fileVersion{name, stat.Dev, stat.Ino, stat.Ctim}
+	if strings.HasPrefix(name, "/memfd:") { // IMA notices a change only when the last writer closes the file
+		version.changed = unix.Timespec{}
+	}
 	if interpreter, isSeen := m.seen[version]; isSeen {
 		return interpreter, nil
 	}
