@@ -63,7 +63,7 @@ func TestMessagesDoNotReferToSourceTree(t *testing.T) {
 		for _, text := range stringLiterals(file) {
 			checked++
 			references := len(mdtest.FindReferences(text))
-			if strings.Count(text, "docs/") > references || strings.Count(text, ".md") > references {
+			if strings.Count(text, "docs/") > references || strings.Count(text, ".md")-strings.Count(text, ".md5") > references {
 				t.Errorf("%s: %q", path, text)
 			}
 		}

@@ -34,7 +34,13 @@ quarantine = true
 // stateInvalidQuote is the operational_state of an agent that has failed attestation.
 const stateInvalidQuote = 9
 
-const namedPolicyGuide = "docs/reference/runtime-policies.md#maintain-a-policy-by-hand"
+const (
+	namedPolicyGuide    = "docs/reference/runtime-policies.md#maintain-a-policy-by-hand"
+	ownFilesGuide       = "docs/keylime.md#allow-your-own-files"
+	virtualEnvGuide     = "docs/keylime.md#allow-a-python-virtual-environment"
+	containerImageGuide = "docs/keylime.md#allow-a-containers-image"
+	hostFilesGuide      = "docs/keylime.md#allow-files-that-exist-only-on-the-host"
+)
 
 // A keylimeEnv wraps the host "bao", which runs OpenBao and Keylime's verifier, registrar and
 // tenant. The operator runs omen on the same host.

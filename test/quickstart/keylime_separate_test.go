@@ -117,7 +117,45 @@ func TestKeylimeGuideWithSeparateServers(t *testing.T) {
 	s.waitForNoProblems()
 	s.expect(0, "podman ps --all --quiet", `\A\z`)
 
+	s.allowOwnPrograms()
+	s.recoverFromEditedScript()
 	s.undoSetupAndStartAgain()
+}
+
+// allowOwnPrograms follows the guide on "bao", which reaches the tenant's host only over SSH. The node then runs
+// one program from each source.
+func (s *separateSite) allowOwnPrograms() {
+	programs := []string{"/usr/local/bin/report", "/srv/app/venv/bin/app", "/app/server", "/root/bin/backup"}
+	s.writeProgram("/root/scripts/report", fileContent(programs[0]))
+	s.writeProgram(programs[1], fileContent(programs[1]))
+	s.writeProgram("/root/image/app/server", fileContent(programs[2]))
+	s.mustRun(`tar -C image -c . | podman import --change 'CMD ["/app/server"]' - localhost/app`)
+	s.node.writeProgram(programs[3], fileContent(programs[3]))
+	s.values["IMAGE"] = "localhost/app"
+	s.values["192.0.2.11"] = s.node.name
+	for _, guide := range []string{ownFilesGuide, virtualEnvGuide, containerImageGuide, hostFilesGuide} {
+		s.follow(guide)
+	}
+	s.mustRun("podman rm --all")
+	for _, program := range programs {
+		s.node.measure(program)
+	}
+	s.expect(0, "omen runtime-policy check node1", `"base" lacks 0 of`)
+	s.waitForAttestations(s.uuid)
+}
+
+func (s *separateSite) recoverFromEditedScript() {
+	s.node.measureDigest("/usr/local/bin/report", fileDigest("an edit"))
+	s.waitForOutput("omen host node1", `claims\s+to\s+have\s+run\s+"/usr/local/bin/report"`)
+	s.servers.waitForOutput("omen-agent status", `claims\s+to\s+have\s+run\s+"/usr/local/bin/report"`)
+	const missing = `^changed\s+"/usr/local/bin/report"$`
+	s.expect(10, "omen runtime-policy check node1", missing)
+	s.servers.expect(10, "omen runtime-policy check "+s.uuid, missing)
+
+	s.writeProgram("/root/scripts/report", fileContent("an edit"))
+	s.follow(ownFilesGuide)
+	s.expect(0, "omen enable --yes node1 && omen apply --wait 5m")
+	s.waitForNoProblems()
 }
 
 // undoSetupAndStartAgain checks that the manual page's steps leave machines that omen-setup takes for new.

@@ -7,9 +7,8 @@ package quickstart
 import "testing"
 
 const (
-	signingGuide  = "docs/reference/runtime-policies.md#sign-the-ima-policy"
-	ownFilesGuide = "docs/keylime.md#allow-your-own-files"
-	hookGuide     = "docs/certificates.md#run-a-script-after-each-renewal-deploy-hook"
+	signingGuide = "docs/reference/runtime-policies.md#sign-the-ima-policy"
+	hookGuide    = "docs/certificates.md#run-a-script-after-each-renewal-deploy-hook"
 )
 
 // strictImage returns Debian 13 with the traits of RHEL that matter to attestation: dracut, a crash
@@ -79,8 +78,8 @@ func (s *site) addDeployHook() {
 	// The guide calls its host web3.
 	web3 := s.guest.forTest(s.t)
 	web3.name = "web3"
-	s.WriteFile("/srv/files/usr/local/bin/after-renewal", s.firstBlock(hookGuide))
-	s.runPage(s.node(), page{path: ownFilesGuide, values: map[string]string{"omen-local": "base"}})
+	s.WriteFile("/root/scripts/after-renewal", s.firstBlock(hookGuide))
+	s.follow(ownFilesGuide)
 	s.runPage(s.node(), page{path: hookGuide, values: map[string]string{"web3": "node1"}}, web3)
 	s.guest.runAndMatch("0", "cat "+kernelIMALog, " /usr/local/bin/after-renewal")
 }

@@ -80,7 +80,9 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	// The user keylime may own this file, which Python would evaluate as root.
 	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
 	must.OK(t, host.WriteFile(logging, []byte("[handler_consoleHandler]\nclass = FileHandler\nargs = ('/run/marker',)\n"), 0o644))
-	expect(0, strings.ReplaceAll(guideCommands(t, "docs/keylime.md#allow-programs-that-are-in-no-package"), "omen-local", "base"), "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
+	additions := guideCommands(t, "docs/keylime.md#allow-your-own-files", "docs/keylime.md#allow-a-local-package",
+		"docs/keylime.md#exclude-generated-programs", "docs/keylime.md#allow-signed-files")
+	expect(0, strings.ReplaceAll(additions, "node1", "base"), `"/usr/local/bin/after-renewal"`, "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
 	expect(0, "test ! -e marker; keylime-policy --help; rm marker "+logging)
 	expect(0, updateScript+"omen runtime-policy add base updates/tool.deb", "added 1 digest, 5 in total")
 
@@ -105,12 +107,14 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	testAdditions(t, expect)
 }
 
-// guideCommands returns the commands in a section of the manual, with paths that the test can write to.
-func guideCommands(t *testing.T, link string) (script string) {
+// guideCommands returns the commands in sections of the manual, with paths that the test can write to.
+func guideCommands(t *testing.T, links ...string) (script string) {
 	t.Helper()
-	for line := range strings.Lines(string(must.Get(mdtest.ReadPage("../../" + link))(t))) {
-		if host, command, _ := strings.Cut(line, "# "); host == "bao" || host == "keylime" {
-			script += command
+	for _, link := range links {
+		for line := range strings.Lines(string(must.Get(mdtest.ReadPage("../../" + link))(t))) {
+			if host, command, _ := strings.Cut(line, "# "); host == "bao" || host == "keylime" {
+				script += command
+			}
 		}
 	}
 	return strings.NewReplacer("/mnt/", "/run/", "/srv/", "/run/").Replace(script)
@@ -124,7 +128,8 @@ openssl pkey -in signing.key -pubout -out signing.pub
 keylime_tenant -c addruntimepolicy --runtime-policy-name signed --runtime-policy signed.json --runtime-policy-sig-key signing.pub`
 
 const guideFilesScript = `mkdir -p files/usr/local/bin
-echo hook >files/usr/local/bin/after-renewal
+echo '#!/bin/sh' >files/usr/local/bin/after-renewal
+cp -r files/usr/local/bin scripts
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ima.key -subj /CN=ima -outform DER -out ima.der`
 
 // updateScript creates the package files of the manual's examples.

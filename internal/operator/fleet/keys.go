@@ -62,7 +62,7 @@ var commonKeys = []keySpec{
 	{"attest", "Configures the host's Keylime agent and adds it to the verifier. Give the name of a runtime policy in the verifier, or `true` or `false`. " +
 		"With `true`, a new Keylime agent gets no runtime policy, and one that you added by hand keeps its policy.",
 		map[string]any{"anyOf": []any{boolSchema, map[string]any{"type": "string", "pattern": keylimestate.PolicyNamePattern}}}},
-	{"attest_programs", "`true` lets the host run only programs from signed apt packages, and those in the policy that `attest` names, or else in `omen-local`. " +
+	{"attest_programs", "With `true`, a program is a violation unless it is in a signed apt package, or in the policy that `attest` names, or else in `omen-local`. " +
 		"The check starts after a reboot. It applies only to hosts with `attest`, and needs pull mode and apt. Default: `false`, so removing the key ends the check.", boolSchema},
 	{"require_attestation", "Takes a host's secrets, and all certificates but Keylime's, while Keylime does not attest it. `true` allows two hours without attestation. " +
 		"A duration of up to `90d` sets another limit. It applies only to hosts with `attest`. Default: unchanged (off for a new host).",
