@@ -6,6 +6,7 @@ package quickstart
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -15,8 +16,8 @@ import (
 
 const (
 	programsGuide = "docs/keylime.md#turn-on-attest_programs"
-	// strayJob is a program in no package, which has not run yet.
-	strayJob = "/etc/cron.weekly/x"
+	// strayJob is a program in no package, which cron has not run yet.
+	strayJob = "/root/bin/backup"
 	// aptInstall keeps to the packages that the repositories have.
 	aptInstall = "apt-get --yes --no-install-recommends install "
 )
@@ -27,6 +28,7 @@ const (
 func TestProgramsStayAttested(t *testing.T) {
 	s := newProgramsSite(t)
 	s.stayAttested(s.steps())
+	s.editScriptAndRecover()
 	s.runForeignPrograms()
 	s.useAptInQuarantine()
 }
@@ -41,6 +43,8 @@ func (s *programsSite) steps() []siteStep {
 		{"a second host with another build", s.withoutReset(s.addSecondHost)},
 		{"invalid lists from the second host", s.withoutReset(s.sendInvalidLists)},
 		{"a snapshot of the disk", func() { s.guest.takeSnapshot() }},
+		{"Erlang and libffi", s.withoutReset(s.mapMemoryFiles)},
+		{"a container", s.withoutReset(s.runContainer)},
 		{"unattended-upgrades", s.withoutReset(s.upgradeUnattended)},
 		{"omen apply --package", s.withoutReset(s.upgradeOmenAgent)},
 		{"a renewal", s.withoutReset(s.renewCertificate)},
@@ -48,6 +52,7 @@ func (s *programsSite) steps() []siteStep {
 		{"replacing the kernel", s.withoutReset(s.replaceKernel)},
 		{"adding the Keylime agent again after a prune", s.addAgainAfterPrune},
 		{"a reboot into the new kernel", s.bootNewKernel},
+		{"a reboot into the older kernel", s.bootOlderKernel},
 		{"a quick second reboot", s.rebootQuickly},
 		{"restoring the snapshot", s.restoreSnapshot},
 	}
@@ -55,8 +60,7 @@ func (s *programsSite) steps() []siteStep {
 
 // turnOn follows the guide on a guest that has a stray program.
 func (s *programsSite) turnOn() {
-	s.WriteFile("/srv/files"+strayJob, "#!/bin/sh\n")
-	s.guest.mustRun("echo '#!/bin/sh' >" + strayJob + " && chmod +x " + strayJob)
+	s.guest.mustRun("echo '#!/bin/sh' | install -D /dev/stdin " + strayJob + " && echo '@yearly root " + strayJob + "' >/etc/cron.d/backup")
 	s.runPage(s.node(), page{path: programsGuide, events: map[string]func(*pageRun){
 		"reboot": func(*pageRun) {
 			s.waitForOutput("omen status", "the host needs a reboot")
@@ -85,7 +89,7 @@ func (s *programsSite) allowStrayJob() {
 	if paths := s.programsOf("node1").Paths; len(paths) != 1 {
 		s.t.Fatalf("the policy lacks other programs of the guest: %q", paths)
 	}
-	s.follow(ownFilesGuide)
+	s.runPage(s.node(), page{path: hostFilesGuide, values: map[string]string{"192.0.2.11": "node1"}})
 	s.waitUntilChecked("node1")
 }
 
@@ -193,6 +197,30 @@ func (s *programsSite) sendInvalidLists() {
 	s.second.powerOff()
 }
 
+// mapMemoryFiles runs two programs that map a memory file as executable, and then write code to it.
+func (s *programsSite) mapMemoryFiles() {
+	const createCallbacks = "import ctypes; callbacks = [ctypes.CFUNCTYPE(None)(int) for _ in range(1000)]"
+	s.guest.mustRun("systemd-run --wait --property MemoryDenyWriteExecute=yes python3 -c '" + createCallbacks + "'")
+	s.guest.mustRun(aptInstall + "erlang-base && erl -noshell -eval 'halt().'")
+	s.guest.runAndMatch("0", "cat "+kernelIMALog, " memfd:libffi", " memfd:vmem")
+}
+
+// runContainer allows an image as the guide does, and runs it with the runtimes of Podman and Docker.
+func (s *programsSite) runContainer() {
+	s.mustRun(`set -e
+dpkg-deb --extract ` + repositoryDir + `release/busybox-static_*.deb busybox
+install -D busybox/usr/bin/busybox app/app/busybox
+tar -C app -c . | podman import --change 'CMD ["/app/busybox", "true"]' - localhost/app
+podman save --output ` + repositoryDir + `local/app.tar localhost/app
+chmod 644 ` + repositoryDir + "local/app.tar")
+	s.runPage(s.node(), page{path: containerImageGuide, values: map[string]string{"IMAGE": "localhost/app"}})
+	s.guest.mustRun(aptInstall + "podman crun runc && wget --quiet " + repositoryURL + "local/app.tar && podman load --input app.tar")
+	for _, runtime := range []string{"crun", "runc"} {
+		s.guest.mustRun("podman --runtime " + runtime + " run --rm --network none localhost/app")
+	}
+	s.guest.runAndMatch("0", "cat "+kernelIMALog, " /app/busybox", " memfd:runc_cloned| runc")
+}
+
 // upgradeUnattended upgrades two packages. unattended-upgrades calls the hook once for each, but only the first
 // call may write a list.
 func (s *programsSite) upgradeUnattended() {
@@ -257,6 +285,24 @@ func (s *programsSite) bootNewKernel() {
 	s.waitUntilPruned(oldModules, 0)
 }
 
+// bootOlderKernel boots a kernel whose modules the policy lacks. The next boot uses the newer kernel again.
+func (s *programsSite) bootOlderKernel() {
+	newer := s.guest.mustRun("uname -r")
+	older := s.guest.mustRun("apt-cache pkgnames linux-image- | sed -n 's/^linux-image-\\([0-9]\\)/\\1/p' | sort -V | head -n 1")
+	s.guest.mustRun(aptInstall + "linux-image-" + older)
+	if count := s.countDigests("/usr/lib/modules/" + older + "/"); count != 0 {
+		s.t.Fatalf("the policy has %d modules of a spare kernel", count)
+	}
+	s.selectKernel(older)
+	s.change("uname -r", s.guest.reboot)
+	s.guest.runAndMatch("0", "cat "+kernelIMALog, regexp.QuoteMeta(" /usr/lib/modules/"+older+"/"))
+	s.selectKernel(newer)
+}
+
+func (s *programsSite) selectKernel(release string) {
+	s.guest.mustRun("for name in vmlinuz initrd.img; do ln -sf boot/$name-" + release + " /$name; done")
+}
+
 // rebootQuickly reboots a guest that has only just booted. Keylime's Rust agent sends no boot time, so without Omen's
 // delay, the verifier would continue the old IMA log, and fail the guest with ima.pcr_mismatch.
 //
@@ -282,6 +328,29 @@ func (s *programsSite) rebootQuickly() {
 func (s *programsSite) restoreSnapshot() {
 	s.change("uname -r", s.guest.restoreSnapshot)
 	s.guest.mustRun("nano --version")
+}
+
+// editScriptAndRecover runs a script that was edited after it was allowed. The way back needs no reboot.
+func (s *programsSite) editScriptAndRecover() {
+	const script = "/usr/local/bin/report"
+	s.WriteFile("/root/scripts/report", "#!/bin/sh\n")
+	s.follow(ownFilesGuide)
+	s.guest.mustRun("echo '#!/bin/sh' | install /dev/stdin " + script + " && " + script)
+	s.wantAttested()
+
+	s.guest.mustRun("echo true >>" + script + " && " + script)
+	s.waitForHostState(s.node(), "quarantined")
+	for _, command := range []string{"omen status", "omen host node1", "omen-agent status"} {
+		s.waitForOutput(command, `claims\s+to\s+have\s+run\s+"`+script+`"`)
+	}
+	s.runAndMatch("10", "omen runtime-policy check node1", `^changed\s+"`+script+`"$`, "lacks 1 of")
+
+	s.WriteFile("/root/scripts/report", "#!/bin/sh\ntrue\n")
+	s.follow(ownFilesGuide)
+	s.runAndMatch("0", "omen runtime-policy check node1", "lacks 0 of")
+	s.mustRun("omen enable --yes node1 && omen apply --wait 5m")
+	s.waitForAttestations(s.uuid)
+	s.waitForNoProblems()
 }
 
 // runForeignPrograms runs three programs that the policy must not allow. The verifier stops at the first bad

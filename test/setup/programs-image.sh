@@ -5,7 +5,7 @@
 # and cloud-init. .cache/debian-13-programs is a symlink to a directory (1 GB) with:
 #
 #   root.tar  the root file system
-#   release/  the .deb file of each installed package, and of Postfix with its dependencies
+#   release/  the .deb file of each installed package, and of those that the test installs
 #   kernel/   the .deb file of a newer kernel
 #
 # Needs root, and a Debian mirror on the first run. debian-root.sh installs the required tools.
@@ -35,7 +35,7 @@ finish() {
     kernels=$(apt-cache pkgnames linux-image- | grep -x 'linux-image-[0-9].*-cloud-amd64' | sort -V | tail -n 2)
     old=$(echo "$kernels" | head -n 1)
     new=$(echo "$kernels" | tail -n 1)
-    apt-get -qq install --download-only "$old" "$new" postfix
+    apt-get -qq install --download-only "$old" "$new" postfix erlang-base podman crun runc busybox-static
     chroot "$1" sh -c "dpkg --install /var/cache/apt/archives/${old}_*.deb" >/dev/null
     mkdir "$1/../release" "$1/../kernel"
     mv "$archives/$new"_*.deb "$1/../kernel"
