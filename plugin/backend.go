@@ -56,6 +56,7 @@ type backend struct {
 
 	fleetFileMu sync.Mutex // serializes the reads and writes of the fleet file's parts
 	changes     changeTracker
+	waker       waker
 
 	writeTimeout       time.Duration
 	pendingRestoreFile string

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"time"
 
 	"github.com/openbao/openbao/sdk/v2/framework"
 	"github.com/openbao/openbao/sdk/v2/helper/locksutil"
@@ -21,8 +22,9 @@ func (b *backend) pathHostPackages() *framework.Path {
 		"enabled":     {Type: framework.TypeBool, Description: "Whether the host's Keylime settings have programs."},
 		"quarantined": {Type: framework.TypeBool, Description: "Whether the host is quarantined."},
 		"digest":      {Type: framework.TypeString, Description: "SHA-256 of the stored list. Empty if there is none."},
-		"answer":      {Type: framework.TypeMap, Description: "The last answer of the tenant's host: stage, assigned, detail, list (the digest that it answers), additions, and the first 20 of refused and of paths, with refused_count and path_count."},
+		"answer":      {Type: framework.TypeMap, Description: "The last answer of the tenant's host: stage, assigned, detail, downloads (running or failing), list (the digest that it answers), additions, and the first 20 of refused and of paths, with refused_count and path_count."},
 		"list":        {Type: framework.TypeString, Description: "The stored list, if text is set."},
+		"outage":      {Type: framework.TypeString, Description: "Why the tenant's host can give no answer, if its last poll of Keylime has failed or is overdue."},
 	})
 	updateOp := newWriteOperation(b.writePackages, "Store the package list of a host.")
 	updateOp.Responses = responses
@@ -97,7 +99,10 @@ func (b *backend) writePackages(ctx context.Context, req *logical.Request, d *fr
 	if err := b.storePackageList(ctx, req.Storage, name, text, status.Digest); err != nil {
 		return responseForWrite(err)
 	}
-	status.Digest = packagelist.Digest(text)
+	if digest := packagelist.Digest(text); digest != status.Digest {
+		status.Digest = digest
+		b.waker.wake()
+	}
 	return packagesResponse(status)
 }
 
@@ -113,7 +118,7 @@ func checkListWriter(h *host, caller attest.TPMID) error {
 	return nil
 }
 
-// describePackages returns a host's record and the state of its list, from the cache.
+// describePackages returns a host's record and the state of its list.
 func (b *backend) describePackages(ctx context.Context, s logical.Storage, name string) (*host, *keylimestate.PackageStatus, error) {
 	h, err := get[host](ctx, b.cachedReader(s), hostPrefix+name)
 	if err != nil {
@@ -131,8 +136,21 @@ func (b *backend) describePackages(ctx context.Context, s logical.Storage, name 
 		status.Enabled = true
 		status.Digest = record.ListDigest
 		status.Answer = record.Programs
+		status.Outage, err = b.describePollOutage(ctx, s)
 	}
-	return h, status, nil
+	return h, status, err
+}
+
+// describePollOutage returns "" unless the controller's last poll has failed, or is stale.
+func (b *backend) describePollOutage(ctx context.Context, s logical.Storage) (string, error) {
+	poll, err := load[keylimestate.Poll](ctx, s, keylimePollKey)
+	if err != nil || poll == nil {
+		return "", err
+	}
+	if b.wallClock().Sub(poll.At) > maxPollAge(poll) {
+		return "omen-agent on " + poll.By + " has not polled Keylime since " + poll.At.UTC().Format(time.RFC3339), nil
+	}
+	return poll.Error, nil
 }
 
 func packagesResponse(status *keylimestate.PackageStatus) (*logical.Response, error) {

@@ -46,6 +46,7 @@ func (b *backend) pathKeylime() *framework.Path {
 			"suspend_quarantines": {Type: framework.TypeBool, Description: "Refuse all automatic quarantines for an hour."},
 			"removed":             {Type: framework.TypeStringSlice, Description: "UUIDs of the Keylime agents that have been deleted from Keylime."},
 			"poll":                {Type: framework.TypeMap, Description: "Set in the last report of a poll. It has the fields interval, in seconds, and error, if the poll failed."},
+			"wake":                {Type: framework.TypeMap, Description: "Has the fields port and word. Whenever a package list changes, the active node sends the word by UDP to that port of the caller's address."},
 			"unknown":             {Type: framework.TypeSlice, Description: "At most 1000 registered machines that match none of the listed hosts. Used only together with poll."},
 		},
 		Operations: map[logical.Operation]framework.OperationHandler{

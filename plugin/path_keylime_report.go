@@ -44,6 +44,7 @@ func (b *backend) writeKeylimeReport(ctx context.Context, req *logical.Request, 
 	if err != nil {
 		return responseForWrite(err)
 	}
+	b.waker.register(req.Connection, report.Wake)
 	return &logical.Response{Data: map[string]any{"discovered": discovered}}, nil
 }
 

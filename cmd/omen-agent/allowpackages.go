@@ -25,6 +25,9 @@ type allowPackagesCommand struct {
 
 // Run waits until the packages that apt or dpkg is about to install are allowed. Its failure stops them.
 func (c *allowPackagesCommand) Run(inv *invocation) error {
+	var stop func()
+	inv.ctx, stop = aptgate.EndWithApt(inv.ctx)
+	defer stop()
 	if c.Diversions {
 		return allowDiversions(inv)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/host/dpkg"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/shared/packagelist"
 	"funlab.casa/omen/internal/util/errhint"
 	"funlab.casa/omen/internal/util/sleep"
@@ -28,7 +29,7 @@ type timeouts struct {
 	otherFiles time.Duration // for the answer to a list that also has files which this call does not need
 	outage     time.Duration // for consecutive failures, as during a restart of OpenBao or a renewal that holds the TPM
 	unchecked  time.Duration // for OpenBao's first response, on a host whose programs were not checked so far
-	poll       time.Duration // between two requests
+	poll       time.Duration // between two requests, at most
 }
 
 func hookTimeouts() timeouts {
@@ -187,16 +188,18 @@ func (q *request) submit(ctx context.Context, list packagelist.List) error {
 }
 
 // awaitAnswer waits until the controller has answered the stored list. One undecided file holds back that
-// answer, so it waits less for a list with other files than the request's.
+// answer, so for a list with other files than the request's, it waits less, and only while no download fails.
 func (q *request) awaitAnswer(ctx context.Context) error {
 	hasOtherFiles := len(q.files) > 0 && !isSubset(q.current.list.Incoming, q.files)
 	start := time.Now()
 	for q.current.answer() == nil {
-		if hasOtherFiles && time.Since(start) > q.limits.otherFiles {
+		isFailing := q.current.Answer != nil && q.current.Answer.Downloads == keylimestate.DownloadsFailing
+		if hasOtherFiles && (isFailing || time.Since(start) > q.limits.otherFiles) {
 			return crowdedError{errors.New("the tenant's host has not answered for the files in apt's cache")}
 		}
 		q.announce(fmt.Sprintf("waiting up to %g minutes for Keylime's verifier to allow %s", q.limits.answer.Minutes(), q.subject()), q.detail())
-		if !sleep.For(ctx, q.limits.poll) {
+		// Most answers come within seconds.
+		if !sleep.For(ctx, min(q.limits.poll, max(q.limits.poll/10, time.Since(start)/20))) {
 			break
 		}
 		err := q.update(ctx, func() (stored, error) { return q.poll(ctx) })
@@ -275,8 +278,8 @@ func (q *request) subject() string {
 
 // detail returns the controller's reason for a delay, if it has given one.
 func (q *request) detail() string {
-	if q.current.Answer == nil {
-		return ""
+	if q.current.Outage != "" || q.current.Answer == nil {
+		return termsafe.Line(q.current.Outage)
 	}
 	return termsafe.Line(q.current.Answer.Detail)
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -307,4 +308,25 @@ func TestUndecidedFileInCacheDoesNotBlockApt(t *testing.T) {
 		must.OK(t, h.allow(file))
 		h.wantWrites(2)
 	}
+}
+
+func TestFailingDownloadOfOtherFileCostsNoWait(t *testing.T) {
+	h := newHost(t, checked)
+	h.limits.otherFiles = time.Hour
+	h.fillCache(1)
+	h.server.before = func() {
+		h.server.isSilent = len(h.server.list().Incoming) > 1
+		h.server.status.Answer.Downloads = keylimestate.DownloadsFailing
+	}
+	must.OK(t, h.allow(dpkgtest.Build(t, "tool", "1")))
+	h.wantWrites(2)
+}
+
+func TestWaitNamesOutageOfVerifier(t *testing.T) {
+	h := newHost(t, checked)
+	var log strings.Builder
+	h.gate.Log = slog.New(slog.NewTextHandler(&log, nil))
+	h.server.status.Outage = "cannot read the verifier"
+	h.server.before = func() { h.server.isSilent = !strings.Contains(log.String(), h.server.status.Outage) }
+	must.OK(t, h.allow(dpkgtest.Build(t, "tool", "1")))
 }

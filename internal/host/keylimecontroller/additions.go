@@ -82,3 +82,19 @@ func readAdditions(ctx context.Context, verifier *keylimeapi.Session, name strin
 	}
 	return additions, nil
 }
+
+// publishAdditions only logs an error, because the index saves time and nothing else.
+func (p *poll) publishAdditions() {
+	if len(p.programs.hosts) == 0 || p.isHurried {
+		return
+	}
+	index := keylimestate.AdditionsIndex{ValidUntil: time.Now().Add(2*p.interval + pollTimeout), ByHostPolicy: map[string]string{}}
+	for _, h := range p.hosts {
+		if h.progress != nil {
+			index.ByHostPolicy[h.progress.policy] = h.Settings.Additions()
+		}
+	}
+	if err := p.tenant.PublishAdditions(index); err != nil {
+		p.log.Debug("cannot publish which hosts use which additions", "error", err)
+	}
+}

@@ -10,10 +10,10 @@
 //   - Determine which TPM each agent in the verifier belongs to (identify.go).
 //   - Tell policy violations from power losses and other failures (failure.go, pushhistory.go), and
 //     find the files of a violation (violatingfiles.go).
-//   - Compute each host's state (host.go, enforced.go, stall.go, imalog.go).
+//   - Compute each host's state (host.go, enforced.go, stall.go, ima*.go).
 //   - For hosts with attest_programs, answer their package lists and select their policies (programs.go,
 //     additions.go). Jobs in the background build those policies (policy*.go, hostpolicy.go, kernels.go), and the
-//     poll deletes those that are no longer needed (sweep.go).
+//     poll deletes those that are no longer needed (sweep.go). A new list causes a poll at once (wake.go).
 //   - Add the agents that are new, have new settings, have lost power, or were given up as
 //     unreachable (add.go, policies.go, rollout.go).
 //   - Report the changes to OpenBao, and raise alarms for unattested and restricted hosts (lapses.go,

@@ -99,6 +99,9 @@ func (c *Controller) finish(ctx context.Context, job *policyJob, result *jobResu
 	if err != nil {
 		answer.Detail = normalizeErrorText(err.Error())
 	}
+	if err != nil && !result.isPending { // the answer may be the previous one
+		answer.Downloads = ""
+	}
 	isNewError := err != nil && answer.Detail != job.previous.Detail
 	if isNewError && ctx.Err() == nil {
 		c.log.Warn("cannot bring a host's runtime policy up to date", "host", job.host, "error", err)

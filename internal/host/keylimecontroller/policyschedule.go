@@ -105,6 +105,10 @@ func (t *hostProgress) spendFollowUp() bool {
 		t.followUpsSince = time.Now()
 		t.followUps = 0
 	}
-	t.followUps++
+	cost := 1.0
+	if t.isAptWaiting() {
+		cost = 0.1
+	}
+	t.followUps += cost
 	return t.followUps <= maxFollowUpsPerHour
 }

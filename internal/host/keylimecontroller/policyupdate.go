@@ -214,11 +214,15 @@ func (r *jobRun) updateAdditions(ctx context.Context) error {
 		}
 		answer.Additions = policy.Origin.Digest
 	}
-	r.result.answer = answer
 	if r.builder.pending > 0 {
 		r.result.isPending = true
-		r.result.answer.Detail = keylimestate.DownloadingDetail
+		answer.Detail = "the tenant's host is downloading packages"
+		answer.Downloads = keylimestate.DownloadsRunning
+		if r.downloadErr != nil {
+			answer.Downloads = keylimestate.DownloadsFailing
+		}
 	}
+	r.result.answer = answer
 	return r.downloadErr
 }
 

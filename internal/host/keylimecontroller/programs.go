@@ -25,8 +25,10 @@ const (
 	pollsUntilPrune = 10
 
 	// The controller polls faster for answerWindow after a host's list or state has changed. The host
-	// controls both, so it can cause only maxFollowUpsPerHour additional polls.
+	// controls both, so it can cause only maxFollowUpsPerHour additional polls. For the first hurryWindow, the polls
+	// are faster still, and each counts as a tenth.
 	answerWindow        = 5 * time.Minute
+	hurryWindow         = 30 * time.Second
 	maxFollowUpsPerHour = 90
 
 	// jobsPerFollowUp is about the number of jobs that two cores finish between two follow-up polls.
@@ -41,11 +43,12 @@ type programsTracker struct {
 	sweeper   policySweeper
 	// fileSearches also covers the hosts with a named policy. It is keyed by the host's name.
 	fileSearches map[string]*fileSearch
+	imaReads     map[string]*imaRead // likewise
 
-	ctx                                   context.Context // ends at close
-	cancel                                context.CancelFunc
-	batches                               sync.WaitGroup
-	buildSlots, logSlots, fileSearchSlots chan struct{}
+	ctx                                             context.Context // ends at close
+	cancel                                          context.CancelFunc
+	batches                                         sync.WaitGroup
+	buildSlots, logSlots, fileSearchSlots, imaSlots chan struct{}
 }
 
 func newProgramsTracker() *programsTracker {
@@ -54,6 +57,9 @@ func newProgramsTracker() *programsTracker {
 		additions:  additionsTracker{},
 		buildSlots: make(chan struct{}, maxConcurrentBuilds),
 		logSlots:   make(chan struct{}, maxConcurrentLogs),
+
+		imaReads: map[string]*imaRead{},
+		imaSlots: make(chan struct{}, maxConcurrentRequests),
 
 		fileSearches:    map[string]*fileSearch{},
 		fileSearchSlots: make(chan struct{}, maxConcurrentFileSearches),
@@ -90,6 +96,15 @@ func (t *programsTracker) hasBacklog() bool {
 	return unfinished > jobsPerFollowUp
 }
 
+func (t *programsTracker) isAptWaiting() bool {
+	for _, progress := range t.hosts {
+		if progress.isAptWaiting() && progress.followUps <= maxFollowUpsPerHour {
+			return true
+		}
+	}
+	return false
+}
+
 // hostProgress is the state of one host's policy. Only polls use it.
 type hostProgress struct {
 	policy string                // name of the host's own policy
@@ -106,7 +121,7 @@ type hostProgress struct {
 	quoteCount       int  // at the last poll
 	isStale          bool // whether the verifier may have gone back to an earlier version of the policy
 
-	followUps      int
+	followUps      float64
 	followUpsSince time.Time
 }
 
@@ -156,17 +171,19 @@ func (p *poll) progressOf(h *hostState) *hostProgress {
 
 func (t *hostProgress) isRunning() bool { return t.job != nil && t.job.result.Load() == nil }
 
+// isAptWaiting reports whether a host whose programs are checked has just sent a list that has no answer yet.
+func (t *hostProgress) isAptWaiting() bool {
+	isUnanswered := t.inputs.list != "" && t.inputs.list != t.answer.List
+	return t.answer.Assigned && isUnanswered && time.Since(t.changedAt) < hurryWindow
+}
+
 // updateAnswer takes over the result of the host's job, once the verifier applies the policy.
 func (p *poll) updateAnswer(h *hostState) {
 	t := h.progress
 	// The marker counts too, because the controller may have stopped before it reported the assignment.
 	isAssigned := t.answer.Assigned || h.Programs.IsAssigned() || h.enforcedPolicy() == t.policy
-	if result := t.finishedJob(p.start); result != nil && h.hasReloaded(result) {
-		t.answer = result.answer
-		t.fresh = result
-		t.job = nil
-		t.reload = nil
-		t.retryAt = result.finishedAt.Add(result.retryDelay(result.finishedAt.Sub(t.changedAt), p.interval))
+	if result := t.finishedJob(p.start); result != nil {
+		p.takeResult(h, result)
 	}
 	if isAssigned {
 		t.markAssigned()
@@ -177,6 +194,20 @@ func (p *poll) updateAnswer(h *hostState) {
 	case t.answer.Stage == keylimestate.StageNoList:
 		t.answer.Stage = stageWhileResolving(t.answer.Assigned)
 	}
+}
+
+// takeResult ends the host's job, unless its result has to wait for the verifier.
+func (p *poll) takeResult(h *hostState, result *jobResult) {
+	t := h.progress
+	if h.hasReloaded(result) {
+		t.answer = result.answer
+		t.fresh = result
+		t.retryAt = result.finishedAt.Add(result.retryDelay(result.finishedAt.Sub(t.changedAt), p.interval))
+	} else if h.ListDigest == t.inputs.list { // otherwise the job for the newer list waits for the verifier instead
+		return
+	}
+	t.job = nil
+	t.reload = nil
 }
 
 // answerOf returns the answer to report for a host, with the facts that depend on no job.

@@ -719,7 +719,7 @@ func TestFollowUpPollsYieldToBacklogOfJobs(t *testing.T) {
 		for i := range test.unfinished {
 			c.programs.hosts[fmt.Sprint("web", i)] = &hostProgress{job: new(policyJob)}
 		}
-		if got := c.delayOfFollowUp(test.pollDuration); got != test.want {
+		if got := c.delayOfFollowUp(test.pollDuration, false); got != test.want {
 			t.Errorf("%s: the follow-up comes after %v, want %v", name, got, test.want)
 		}
 	}

@@ -112,8 +112,7 @@ func (c *Client) resolve(ctx context.Context, request Request, results []Result)
 	}
 	c.queue.acknowledge(request.Host, last.File)
 	isAnswered := last.ID == stored.ID && last.Sources == stored.Sources
-	// A new host, or a new source, may have another build of a version that is in the cache.
-	hasAllBuilds := last.Sources == stored.Sources && len(last.Failed) == 0
+	hasAllBuilds := last.hasAllBuilds(stored.Sources)
 	if !isAnswered {
 		last = answer{}
 	}
@@ -132,6 +131,10 @@ func (c *Client) resolve(ctx context.Context, request Request, results []Result)
 	}
 	return err
 }
+
+// hasAllBuilds reports whether the cache has every build of the packages that the answer is for. A new host, or a new
+// source, may have another build of a version that is in the cache.
+func (a answer) hasAllBuilds(sources string) bool { return a.Sources == sources && len(a.Failed) == 0 }
 
 // needsUnit reports whether the unit must work on a request, given its answer to the same request, if any.
 func needsUnit(last answer, results []Result) bool {

@@ -196,7 +196,7 @@ func (r *run) acquireIndex(source sourceFile, architecture string) *index {
 	defer r.mu.Unlock()
 	name := digest([]string{source.path, source.text, source.auth, architecture})
 	if r.indexes[name] == nil {
-		r.indexes[name] = &index{apt: apt{
+		r.indexes[name] = &index{lock: make(chan struct{}, 1), apt: apt{
 			root: r.Root, dir: r.statePath(tempDir, name), lists: r.statePath(indexesDir, name, "lists"),
 			source: source, architecture: architecture,
 		}}

@@ -399,6 +399,24 @@ func TestTenantWithoutSourcesIsAnError(t *testing.T) {
 	f.expectError("pending", "no signed apt source")(f.resolve("web", named("tool")))
 }
 
+func TestStalledSourceDelaysNoIncomingFile(t *testing.T) {
+	f := newFixture(t)
+	stalled := aptrepo.New(t)
+	publishIn(t, stalled, "elsewhere", "elsewhere")
+	f.write(SourcesDir+"/stalled.sources", stalled.Source())
+	listed := f.publish("listed")
+	f.expect("resolved")(f.resolve("web", f.publish("base")))
+	stalled.Intercept(func(_ http.ResponseWriter, r *http.Request) bool {
+		<-r.Context().Done()
+		return true
+	})
+	f.runInBackground()
+	must.Get(f.ask("web", named("unknown")))(t) // its job waits for the stalled source, until the next list replaces it
+	f.waitUntilResolved("web", publishIn(t, f.repo, "uploaded", "uploaded").incoming())
+	listed.SHA256 = publishIn(t, f.repo, "listed", "listed").SHA256
+	f.waitUntilResolved("web", listed)
+}
+
 func TestSlowListDelaysNoOtherHost(t *testing.T) {
 	f := newFixture(t)
 	var slow []Want

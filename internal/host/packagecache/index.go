@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
@@ -48,14 +48,30 @@ type index struct {
 	apt   apt
 	users int // number of jobs; guarded by run.mu
 
-	mu      sync.Mutex
+	lock    chan struct{} // has an element while a job uses apt or current
 	current snapshot
+	loaded  atomic.Pointer[snapshot] // the last value of current with builds
+}
+
+// stored returns what apt has verified earlier, also during another job's update if that has loaded it.
+func (x *index) stored(ctx context.Context, config aptConfig) snapshot {
+	if loaded := x.loaded.Load(); loaded != nil {
+		return *loaded
+	}
+	return x.get(ctx, config, func(update) bool { return true })
 }
 
 // get returns the index's content. It updates the index first, unless isFresh accepts the last update.
 func (x *index) get(ctx context.Context, config aptConfig, isFresh func(update) bool) snapshot {
-	x.mu.Lock()
-	defer x.mu.Unlock()
+	if ctx.Err() != nil {
+		return snapshot{Error: ctx.Err().Error()}
+	}
+	select {
+	case x.lock <- struct{}{}:
+		defer func() { <-x.lock }()
+	case <-ctx.Done():
+		return snapshot{Error: ctx.Err().Error()}
+	}
 	file := filepath.Join(filepath.Dir(x.apt.lists), "update.json")
 	if x.current.Ended.IsZero() {
 		content, _ := os.ReadFile(file) // without this file, the index is updated
@@ -69,17 +85,25 @@ func (x *index) get(ctx context.Context, config aptConfig, isFresh func(update) 
 	if err := x.apt.configure(ctx, config); err != nil {
 		return snapshot{Error: err.Error()}
 	}
+	next := snapshot{update: x.current.update}
 	if needsUpdate {
-		x.current = snapshot{update: x.update(ctx)}
-		content, _ := json.Marshal(x.current.update) // times and strings can be encoded
-		_ = safefs.WriteFile(file, content, 0o600)   // without this file, the next run updates the index again
+		next.update = x.update(ctx)
 	}
 	var err error
-	x.current.builds, err = x.load(ctx)
-	if err != nil && x.current.Error == "" {
-		x.current.Error = err.Error()
+	next.builds, err = x.load(ctx)
+	if ctx.Err() != nil { // the job no longer needs the index, which says nothing about the source
+		return snapshot{Error: ctx.Err().Error()}
 	}
-	return x.current
+	if needsUpdate {
+		content, _ := json.Marshal(next.update)    // times and strings can be encoded
+		_ = safefs.WriteFile(file, content, 0o600) // without this file, the next run updates the index again
+	}
+	if err != nil && next.Error == "" {
+		next.Error = err.Error()
+	}
+	x.current = next
+	x.loaded.Store(&next)
+	return next
 }
 
 func (x *index) update(ctx context.Context) update {

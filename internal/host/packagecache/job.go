@@ -45,7 +45,7 @@ func (j *job) answer(ctx context.Context, previous answer) answer {
 	if isRecent(previous.DownloadedSince, 24*time.Hour) {
 		j.result.copyUsage(previous)
 	}
-	j.resolve(ctx)
+	j.resolve(ctx, previous.hasAllBuilds(j.request.Sources))
 	if j.isAbandoned(ctx) {
 		previous.copyUsage(j.result)
 		return previous
@@ -64,7 +64,25 @@ func (j *job) isAbandoned(ctx context.Context) bool {
 	return isWithdrawn || ctx.Err() != nil
 }
 
-func (j *job) resolve(ctx context.Context) {
+// whileWanted returns a context that ends once the job is abandoned. The host's next request waits for this job.
+func (j *job) whileWanted(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		defer cancel()
+		for !j.isAbandoned(ctx) {
+			sleep.For(ctx, scanInterval)
+		}
+	}()
+	return ctx, func() {
+		cancel()
+		<-ended
+	}
+}
+
+// resolve asks every source, unless the cache has all builds of the host's earlier packages and the new files turn up.
+func (j *job) resolve(ctx context.Context, hasAllBuilds bool) {
 	indexes := j.acquireIndexes()
 	defer j.releaseIndexes(indexes)
 	j.forgetIdleIndexes()
@@ -72,11 +90,17 @@ func (j *job) resolve(ctx context.Context) {
 		j.result.Error = `the tenant's host has no signed apt source. See "Add package sources" in the manual (keylime.md)`
 		return
 	}
-	snapshots := j.recentSnapshots(ctx, indexes)
+	// Only the waits for indexes end with the request. Another host may need a download that has begun.
+	wanted, stop := j.whileWanted(ctx)
+	defer stop()
+	if hasAllBuilds && j.fetchIncoming(ctx, wanted, indexes) {
+		return
+	}
+	snapshots := j.recentSnapshots(wanted, indexes)
 	wants := maps.Collect(slices.All(j.request.Packages))
 	missing := j.fetchAll(ctx, snapshots, wants)
 	if len(missing) > 0 {
-		j.refreshSnapshots(ctx, indexes, snapshots)
+		j.refreshSnapshots(wanted, indexes, snapshots)
 		missing = j.fetchAll(ctx, snapshots, missing)
 	}
 	for _, s := range snapshots {
@@ -90,26 +114,29 @@ func (j *job) resolve(ctx context.Context) {
 	}
 }
 
-// recentSnapshots accepts an update from shortly before the request, which is enough to allow a package.
 func (j *job) recentSnapshots(ctx context.Context, indexes []*index) []snapshot {
-	isRecent := func(u update) bool { return j.request.Time.Sub(u.Ended) < j.UpdateInterval }
 	snapshots := make([]snapshot, len(indexes))
-	forEach(indexes, func(i int, x *index) { snapshots[i] = x.get(ctx, j.config, isRecent) })
+	forEach(indexes, func(i int, x *index) { snapshots[i] = j.recentSnapshot(ctx, x) })
 	return snapshots
 }
 
-// refreshSnapshots replaces each snapshot from before the request, because a refusal needs a later one. It
-// waits for the rate limit.
+// recentSnapshot accepts an update from shortly before the request, which is enough to allow a package.
+func (j *job) recentSnapshot(ctx context.Context, x *index) snapshot {
+	return x.get(ctx, j.config, func(u update) bool { return j.request.Time.Sub(u.Ended) < j.UpdateInterval })
+}
+
 func (j *job) refreshSnapshots(ctx context.Context, indexes []*index, snapshots []snapshot) {
+	forEach(indexes, func(i int, x *index) { snapshots[i] = j.refresh(ctx, x, snapshots[i]) })
+}
+
+// refresh replaces a snapshot from before the request, because a refusal needs a later one. It waits for the rate limit.
+func (j *job) refresh(ctx context.Context, x *index, last snapshot) snapshot {
 	isAfterRequest := func(u update) bool { return u.Began.After(j.request.Time) }
-	forEach(indexes, func(i int, x *index) {
-		if isAfterRequest(snapshots[i].update) {
-			return
-		}
-		nextUpdate := snapshots[i].Ended.Add(j.UpdateInterval)
-		sleep.For(ctx, time.Until(nextUpdate))
-		snapshots[i] = x.get(ctx, j.config, isAfterRequest)
-	})
+	if isAfterRequest(last.update) {
+		return last
+	}
+	sleep.For(ctx, time.Until(last.Ended.Add(j.UpdateInterval)))
+	return x.get(ctx, j.config, isAfterRequest)
 }
 
 // forEach calls fn for all indexes concurrently.

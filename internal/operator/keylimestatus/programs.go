@@ -89,7 +89,7 @@ func (index *Attestations) ExplainPrograms(a *Attestation, host string, r *repor
 	if record.Programs != nil {
 		answer = *record.Programs
 	}
-	if answer.Detail == keylimestate.DownloadingDetail { // a part of every update; the host's hook raises an alarm if it takes too long
+	if answer.Downloads == keylimestate.DownloadsRunning { // a part of every update; the host's hook raises an alarm if it takes too long
 		answer.Detail = ""
 	}
 	p := &Programs{Stage: answer.Stage, Additions: record.Settings.Additions()}

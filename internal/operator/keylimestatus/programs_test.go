@@ -105,7 +105,7 @@ func TestProgramsNameTheNextStep(t *testing.T) {
 
 // A download is a part of every update, and apt's cache may hold refused packages that no one installs.
 func TestCheckedHostHasNoProblem(t *testing.T) {
-	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1, Detail: keylimestate.DownloadingDetail}, withPolicy(ownPolicy))
+	a := explain(keylimestate.Programs{Stage: keylimestate.StageChecked, RefusedCount: 1, Detail: "any text", Downloads: keylimestate.DownloadsRunning}, withPolicy(ownPolicy))
 	if a.Programs.Detail != "" || a.ProgramChecks() != ProgramsChecked || a.String() != "attested by Keylime (programs checked)" {
 		t.Errorf("got %s with %+v", a, a.Programs)
 	}

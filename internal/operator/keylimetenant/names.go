@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"funlab.casa/omen/internal/keylime/keylimeapi"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/lists"
 )
@@ -36,14 +37,22 @@ func (t *Tenant) AssignedPolicies(ctx context.Context) (map[string]string, error
 	agents, err := t.verifier.Agents(ctx)
 	names := map[string]string{}
 	for uuid, agent := range agents {
-		var marker struct {
-			Keys   string `json:"omen_keys"`
-			Policy string `json:"policy"`
-		}
-		isMarked := json.Unmarshal([]byte(agent.Metadata), &marker) == nil && marker.Keys != ""
-		if isMarked && keylimestate.ValidPolicyName(marker.Policy) {
-			names[uuid] = marker.Policy
+		if policy := assignedPolicy(agent); policy != "" {
+			names[uuid] = policy
 		}
 	}
 	return names, err
+}
+
+// assignedPolicy returns "" unless the Keylime controller has added the agent with a runtime policy.
+func assignedPolicy(agent keylimeapi.AgentStatus) string {
+	var marker struct {
+		Keys   string `json:"omen_keys"`
+		Policy string `json:"policy"`
+	}
+	isMarked := json.Unmarshal([]byte(agent.Metadata), &marker) == nil && marker.Keys != ""
+	if !isMarked || !keylimestate.ValidPolicyName(marker.Policy) {
+		return ""
+	}
+	return marker.Policy
 }

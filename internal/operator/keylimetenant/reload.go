@@ -16,8 +16,18 @@ import (
 // reloadTimeout exceeds the time after which an agent of a stalled verifier no longer counts as attested.
 const reloadTimeout = 15 * time.Minute
 
-// AwaitReload waits until the verifier checks all Keylime agents against the policies that it has stored now.
-func (t *Tenant) AwaitReload(ctx context.Context) error { return awaitReload(ctx, t.verifier.Agents) }
+// AwaitReload waits until the verifier checks the Keylime agents against the policies that it has stored now. It leaves
+// out an agent whose policy is known not to be affected.
+func (t *Tenant) AwaitReload(ctx context.Context, isAffected func(policy string) bool) error {
+	return awaitReload(ctx, func(ctx context.Context) (map[string]keylimeapi.AgentStatus, error) {
+		agents, err := t.verifier.Agents(ctx)
+		maps.DeleteFunc(agents, func(_ string, agent keylimeapi.AgentStatus) bool {
+			policy := assignedPolicy(agent)
+			return policy != "" && !isAffected(policy)
+		})
+		return agents, err
+	})
+}
 
 func awaitReload(ctx context.Context, listAgents func(context.Context) (map[string]keylimeapi.AgentStatus, error)) error {
 	start := time.Now()

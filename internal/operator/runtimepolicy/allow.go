@@ -12,6 +12,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/operator/keylimetenant"
+	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/util/errhint"
 )
 
@@ -46,9 +47,10 @@ func Allow(ctx context.Context, name string, wanted Rules) (Allowed, error) {
 	if err != nil {
 		return Allowed{}, err
 	}
-	warnings, err := awaitCopies(ctx, tenant, allowed.Policy, wakeController)
+	affected := findDependents(allowed.Policy, keylimestate.AdditionsIndexFile)
+	warnings, err := awaitCopies(ctx, tenant, affected, wakeController)
 	if err == nil {
-		err = tenant.AwaitReload(ctx)
+		err = tenant.AwaitReload(ctx, affected.mayInclude)
 	}
 	if err != nil {
 		hint := strings.TrimSpace("run the same command again before a host installs the programs\n" + errhint.Of(err))

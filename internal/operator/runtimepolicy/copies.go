@@ -3,10 +3,15 @@
 package runtimepolicy
 
 import (
+	"cmp"
 	"context"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"funlab.casa/omen/internal/keylime/allowlist"
@@ -42,18 +47,18 @@ type fleetVerifier interface {
 
 // awaitCopies waits until each attested or failing host that has the named policy as its additions has all of its
 // rules. It calls wake if the controller may have work to do.
-func awaitCopies(ctx context.Context, verifier fleetVerifier, name string, wake func(context.Context)) (warnings []string, err error) {
+func awaitCopies(ctx context.Context, verifier fleetVerifier, d dependents, wake func(context.Context)) (warnings []string, err error) {
 	names, err := verifier.Policies(ctx)
 	if err != nil {
 		return nil, err
 	}
-	copies := lists.Filter(names, keylimestate.IsHostPolicy)
-	if len(copies) == 0 && name != keylimestate.LocalPolicy {
+	copies := lists.Filter(lists.Filter(names, keylimestate.IsHostPolicy), d.mayInclude)
+	if len(copies) == 0 && !d.mayGainCopy() {
 		return nil, nil
 	}
-	wake(ctx) // also for a host that gets its first copy only now
-	w := &copyWaiter{verifier: verifier, name: name, start: time.Now()}
-	if w.additions, err = readEnforced(ctx, verifier, name); err != nil {
+	wake(ctx)
+	w := &copyWaiter{verifier: verifier, name: d.name, start: time.Now()}
+	if w.additions, err = readEnforced(ctx, verifier, d.name); err != nil {
 		return nil, err
 	}
 	for _, hostPolicy := range copies {
@@ -62,6 +67,34 @@ func awaitCopies(ctx context.Context, verifier fleetVerifier, name string, wake 
 		}
 	}
 	return w.warnings, nil
+}
+
+// dependents tells which policies a change of the named one affects.
+type dependents struct {
+	name  string
+	index map[string]string // see [keylimestate.AdditionsIndex]; nil without a controller on this machine
+}
+
+func findDependents(name, indexFile string) dependents {
+	var index keylimestate.AdditionsIndex
+	text, _ := os.ReadFile(indexFile)
+	if json.Unmarshal(text, &index) != nil || time.Now().After(index.ValidUntil) {
+		return dependents{name: name}
+	}
+	return dependents{name, index.ByHostPolicy}
+}
+
+// mayInclude reports whether a policy is the named one, or may be a copy of it.
+func (d dependents) mayInclude(policy string) bool {
+	if !keylimestate.IsHostPolicy(policy) {
+		return policy == d.name
+	}
+	return cmp.Or(d.index[policy], d.name) == d.name
+}
+
+// mayGainCopy reports whether a host may get its first copy only now.
+func (d dependents) mayGainCopy() bool {
+	return d.name == keylimestate.LocalPolicy || slices.Contains(slices.Collect(maps.Values(d.index)), d.name)
 }
 
 // A copyWaiter waits for the copies of one policy.

@@ -4,8 +4,11 @@ package runtimepolicy
 
 import (
 	"context"
+	"encoding/json/v2"
 	"errors"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +20,7 @@ import (
 	"funlab.casa/omen/internal/operator/keylimetenant"
 	"funlab.casa/omen/internal/shared/keylimestate"
 	"funlab.casa/omen/internal/testutil/must"
+	"funlab.casa/omen/internal/util/lists"
 )
 
 var hostPolicy = keylimestate.HostPolicyPrefix + strings.Repeat("a", 64)
@@ -76,7 +80,7 @@ func TestAddWaitsOnlyForCopiesOfAttestedAndFailingHosts(t *testing.T) {
 		tc.first.fakeVerifier["base"] = encode(allowlist.Policy{Files: listOf("/a", marker)})
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			warnings, err := awaitCopies(t.Context(), changingVerifier{tc.first, tc.later, start.Add(change), nil}, "base", func(context.Context) {})
+			warnings, err := awaitCopies(t.Context(), changingVerifier{tc.first, tc.later, start.Add(change), nil}, dependents{name: "base"}, func(context.Context) {})
 			if got := time.Since(start); got != tc.want || (err != nil) != tc.wantError || len(warnings) != tc.wantWarnings {
 				t.Errorf("%s: returned %v after %s, want %s", name, err, got, tc.want)
 			}
@@ -94,7 +98,7 @@ func TestControllerIsWokenOnlyForAdditions(t *testing.T) {
 			verifier.fakeVerifier[name] = oldPolicy
 		}
 		isWoken := false
-		must.Get(awaitCopies(t.Context(), verifier, tc.policies[0], func(context.Context) { isWoken = true }))(t)
+		must.Get(awaitCopies(t.Context(), verifier, dependents{name: tc.policies[0]}, func(context.Context) { isWoken = true }))(t)
 		if isWoken != tc.want {
 			t.Errorf("%q: woken: %t", tc.policies, isWoken)
 		}
@@ -144,5 +148,17 @@ func TestExportLeavesOutOnlyWhatControllerBuilds(t *testing.T) {
 	result := must.Get(exportPolicies(t.Context(), verifier, slices.Collect(maps.Keys(verifier)), t.TempDir()+"/policies"))(t)
 	if !slices.Equal(result.Policies, []string{"omen-host-web", "omen-local"}) || len(result.Omitted) > 0 {
 		t.Errorf("got %+v", result)
+	}
+}
+
+func TestOnlyCurrentIndexRulesOutCopy(t *testing.T) {
+	own := func(digit string) string { return keylimestate.HostPolicyPrefix + strings.Repeat(digit, 64) }
+	file := filepath.Join(t.TempDir(), "index")
+	for validFor, want := range map[time.Duration][]string{time.Hour: {"base", own("1"), own("3")}, -time.Hour: {"base", own("1"), own("2"), own("3")}} {
+		index := keylimestate.AdditionsIndex{ValidUntil: time.Now().Add(validFor), ByHostPolicy: map[string]string{own("1"): "base", own("2"): "other"}}
+		must.OK(t, os.WriteFile(file, must.Get(json.Marshal(index))(t), 0o600))
+		if got := lists.Filter([]string{"base", "other", own("1"), own("2"), own("3")}, findDependents("base", file).mayInclude); !slices.Equal(got, want) {
+			t.Errorf("valid for %s: %q", validFor, got)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"funlab.casa/omen/attest"
@@ -26,9 +27,6 @@ const (
 	ProgramsMetadata = "programs"
 	// NoList is the value of [ProgramsMetadata] while OpenBao has no list from the host.
 	NoList = "none"
-
-	// DownloadingDetail is the value of Programs.Detail during a download. Any other value names a fault.
-	DownloadingDetail = "the tenant's host is downloading packages"
 
 	// MaxListed is the maximum length of each list in [Programs].
 	MaxListed = 20
@@ -61,6 +59,15 @@ func (s *Settings) Additions() string { return cmp.Or(s.Policy, LocalPolicy) }
 // WantsPrograms reports whether the host has [Settings.Programs].
 func (r Record) WantsPrograms() bool { return r.Settings != nil && r.Settings.Programs }
 
+// AdditionsIndexFile holds an [AdditionsIndex] on the tenant's host.
+const AdditionsIndexFile = "/run/omen-agent/additions.json"
+
+// An AdditionsIndex names the additions of each host's own policy, which otherwise only the whole policy tells.
+type AdditionsIndex struct {
+	ValidUntil   time.Time         `json:"valid_until"`
+	ByHostPolicy map[string]string `json:"by_host_policy"`
+}
+
 // PackageStatus is the response to a request to [PackagesPath].
 type PackageStatus struct {
 	// A write stores nothing unless the host is enabled and not quarantined.
@@ -70,6 +77,8 @@ type PackageStatus struct {
 	Digest string    `json:"digest"`           // of the stored list; empty if there is none
 	Answer *Programs `json:"answer,omitempty"` // nil until the controller has reported; it may be about an earlier list
 	List   string    `json:"list,omitempty"`   // the text that Digest belongs to, only on request
+	// Outage says why the controller can give no answer, if OpenBao knows.
+	Outage string `json:"outage,omitempty"`
 }
 
 // Stage is a host's progress towards a runtime policy of its own.
@@ -100,6 +109,8 @@ type Programs struct {
 	Assigned bool `json:"assigned,omitempty"`
 	// Detail names the obstacle of [StageBlocked]. In another stage, it says why the latest list has no answer yet.
 	Detail string `json:"detail,omitempty"`
+	// Downloads is set while packages of the latest list are pending.
+	Downloads DownloadState `json:"downloads,omitempty"`
 
 	// List is the digest of the last list that is answered. Each of its packages is refused, or is in the
 	// policy that the verifier applies.
@@ -117,6 +128,15 @@ type Programs struct {
 	PathCount    int       `json:"path_count,omitempty"`
 	UserJobs     []string  `json:"user_jobs,omitempty"` // the first of the list's UserJobs that the policy lacks; escape them too
 }
+
+// DownloadState says why packages are pending.
+type DownloadState string
+
+// The possible values of [DownloadState].
+const (
+	DownloadsRunning DownloadState = "running" // a part of every update
+	DownloadsFailing DownloadState = "failing" // Programs.Detail has the error
+)
 
 // PublicExclusion is an exclusion for any name in a place where every user can create programs.
 type PublicExclusion struct {
@@ -213,6 +233,7 @@ func (p *Programs) check() error {
 		"list":          emptyOrValid(p.List, digestPattern.MatchString),
 		"additions":     emptyOrValid(p.Additions, digestPattern.MatchString),
 		"list_format":   p.ListFormat >= 0,
+		"downloads":     slices.Contains([]DownloadState{"", DownloadsRunning, DownloadsFailing}, p.Downloads),
 		"refused":       len(p.Refused) <= MaxListed && !slices.ContainsFunc(p.Refused, Refusal.isInvalid),
 		"refused_count": p.RefusedCount >= len(p.Refused),
 		"paths":         len(p.Paths) <= MaxListed,
