@@ -86,7 +86,7 @@ func (s *lossSite) awaitAutomaticBackup() {
 func TestRestoreInPlaceRepairsStorage(t *testing.T) {
 	s := newUsedQuickStartSite(t)
 	s.useSoftwareTPMForAutoUnseal()
-	s.mustRun("echo " + s.unsealKey + " | omen auto-unseal --yes --tpm " + nspawn.TPMDevice(s.debianHost.tpm))
+	s.mustRun("echo " + s.unsealKey + " | omen auto-unseal --yes --tpm " + nspawn.TPMDevice(s.tpm))
 	s.waitForNoProblems()
 	s.saveBackups(s.debianHost)
 	s.mustRun("cp /var/tmp/offsite/* . && cp /etc/omen/backup.token stolen")

@@ -72,7 +72,7 @@ func readArchived(m backup.Machine, wanted string) (text []byte, err error) {
 // keepGroup gives w one group of the tar file that write produces.
 func keepGroup(w io.Writer, group backup.Group, write func(io.Writer) error) error {
 	reader, writer := io.Pipe()
-	defer reader.Close()
+	defer func() { _ = reader.Close() }() // ends the goroutine after an error
 	go func() { writer.CloseWithError(write(writer)) }()
 	kept := tar.NewWriter(w)
 	err := visitGroup(reader, group, func(_ string, header *tar.Header, content io.Reader) error {
