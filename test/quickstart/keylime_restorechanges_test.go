@@ -99,9 +99,11 @@ func TestRestoreInPlaceRepairsStorage(t *testing.T) {
 
 	s.mustRun("bao kv put kv/hosts/node1/shop password=only-copy")
 	s.node.expect(0, "omen-agent secrets >/dev/null && "+secretOnNode, "only-copy")
+	s.mustRun("systemctl stop omen-agent.service") // unlike a real TPM, the software TPM serves one program at a time
 	s.mustRun("systemctl stop openbao.service && dd if=/dev/urandom of=/opt/openbao/data/vault.db bs=64k count=1 conv=notrunc && " +
 		"{ systemctl start openbao.service; ! bao status; }")
 	s.followRestore(page{path: "docs/outages.md#repair-the-storage-or-go-back"}, "bao")
+	s.mustRun("systemctl is-active omen-auto-unseal.service && systemctl start omen-agent.service")
 	s.expect(0, "ls /opt/openbao/data/before-restore-*", "^vault.db$")
 	if after := s.mustRun(describe); after != before {
 		t.Errorf("the restore has changed\n%s\nto\n%s", before, after)
@@ -111,6 +113,4 @@ func TestRestoreInPlaceRepairsStorage(t *testing.T) {
 	s.mustRun("bao kv put kv/hosts/node1/shop password=from-the-backup")
 	s.wantFleetBack()
 	s.wantSafeguards(s.debianHost)
-	s.mustRun("systemctl restart openbao.service")
-	s.waitForSuccess("bao status")
 }

@@ -25,7 +25,8 @@ func Finish(m backup.Machine, connect func() *openbao.Client, operator Operator)
 		return err
 	}
 	operator.Say("Restored the backup, which is %s.", describeAge(p.Manifest, time.Now()))
-	operator.Say("\nNext steps:")
+	operator.Say("")
+	operator.Say("Next steps:")
 	for i, step := range p.nextSteps(backupstate.HasFailedTest(m.Path("/"))) {
 		operator.Say("%d. %s", i+1, step)
 	}
@@ -77,6 +78,6 @@ func (p *progress) nextSteps(hasFailedTest bool) (steps []string) {
 	add(len(p.FleetFiles) == 0, `Run "omen apply --wait 10m" with your fleet file.`)
 	add(hasFailedTest, `Correct the failed tests above, and run "omen-setup protect". Until that passes, "omen status" has a finding.`)
 	add(isNewMachine && hasOpenBao, `Auto-unseal needs this machine's TPM. To turn it on, run "omen auto-unseal".`)
-	add(p.IsAutoUnsealStale, `Auto-unseal no longer fits, because its key shares do not open the restored storage. Run "omen auto-unseal" again.`)
+	add(p.IsAutoUnsealStale, `Auto-unseal no longer fits: it has not unsealed the restored storage, and "journalctl -u omen-auto-unseal" says why. Run "omen auto-unseal" again.`)
 	return steps
 }
