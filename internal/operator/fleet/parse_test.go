@@ -134,7 +134,7 @@ func TestParseRejectsInvalidFiles(t *testing.T) {
 		"a network":                  {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.0/24\"]\n", `fleet.toml:3: nginx: "10.0.0.0/24" is a network`},
 		"a mistyped address":         {serverLine + "[host.a]\nnginx = [\"a.test\", \"10.0.0.256\"]\n", `fleet.toml:3: nginx: "10.0.0.256" is not a DNS name`},
 		"umlauts":                    {serverLine + "[host.a]\nnginx = [\"bücher.test\"]\n", `fleet.toml:3: nginx: "bücher.test" has non-ASCII letters, so it must be written in Punycode (xn--…)`},
-		"an underscore":              {serverLine + "[host.a]\nnginx = [\"my_app.test\"]\n", `fleet.toml:3: nginx: "my_app.test" has an underscore`},
+		"an underscore":              {serverLine + "[host.a]\nnginx = [\"my_app.test\"]\n", `fleet.toml:3: nginx: "my_app.test" is not a DNS name; a certificate's name cannot have the character "_"`},
 		"one name twice":             {serverLine + "[host.a]\nnginx = [\"a.test\", \"A.test\"]\n", `fleet.toml:3: nginx: "A.test" is listed twice`},
 		"no names":                   {serverLine + "[host.a]\nnginx = []\n", "fleet.toml:3: nginx is not a list of names"},
 		"numbers":                    {serverLine + "[host.a]\nnginx = [1]\n", "fleet.toml:3: nginx is not a list of names"},
