@@ -236,7 +236,9 @@ func (s *upgradedSite) upgrade() {
 	before := s.mustRun(invocations) + s.node.mustRun(invocations)
 	oldVersion := strings.TrimPrefix(s.mustRun("omen version"), "omen ")
 	s.mustRun("omen runtime-policy check base node1 && find -maxdepth 1 -lname 'old/*' -delete && ln -s packages/*_amd64.deb .")
+	s.mustRun("cp -a /usr/share/omen/updates .")
 	s.runPage(s.node, page{path: "docs/upgrade.md#upgrade-omen", values: s.values, untrustedTPMs: true})
+	s.mustRun("cp -a updates /usr/share/omen/")
 	s.node.measureInstalled("/usr/bin/omen-agent")
 	s.waitForSuccess("omen hosts --wide >hosts && ! grep -F " + oldVersion + " hosts")
 	if after := s.mustRun(invocations) + s.node.mustRun(invocations); after != before {

@@ -13,10 +13,6 @@ import (
 // operatorPackage returns the spec of the omen package. Its systemd units are inactive until an
 // operator runs "omen auto-unseal" or enables a timer.
 func operatorPackage(generated generatedFiles) packageSpec {
-	const (
-		keepUpdates    = "dist/omen/keep-updates.sh"
-		restoreUpdates = "dist/omen/restore-updates.sh"
-	)
 	return packageSpec{
 		program: program.Operator, section: "admin", binaryPath: "/usr/bin/" + program.Operator,
 		summary: "manage the certificates of a fleet of hosts in OpenBao",
@@ -77,11 +73,8 @@ Install it on your workstation or on an OpenBao node. Hosts need omen-agent.`,
 			"rpm": {{path: "/usr/share/zsh/site-functions/_omen", content: generated.zsh}},
 		},
 		scripts: map[string]map[string][]string{
-			"deb": {"preinst": {keepUpdates}, "postinst": {"dist/omen/post.sh", restoreUpdates}, "prerm": {"dist/omen/prerm.sh"}, "postrm": {"dist/omen/postrm.sh"}},
-			"rpm": {
-				"preinst": {keepUpdates}, "postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/preun.sh"}, "postrm": {"dist/omen/postun.sh"},
-				"posttrans": {restoreUpdates},
-			},
+			"deb": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/prerm.sh"}, "postrm": {"dist/omen/postrm.sh"}},
+			"rpm": {"postinst": {"dist/omen/post.sh"}, "prerm": {"dist/omen/preun.sh"}, "postrm": {"dist/omen/postun.sh"}},
 		},
 		recommends:       map[string][]string{"deb": {"openssh-client", "sqlite3"}, "rpm": {"openssh-clients", "sqlite"}},
 		lintianOverrides: "dist/deb/omen.lintian-overrides",
