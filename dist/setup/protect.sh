@@ -211,6 +211,8 @@ run_jobs() {
 		echo "Running the fleet check."
 		try_fleet_check || report_failure "the fleet check cannot do its work"
 	fi
+	# "omen status" learns the result of Keylime's machine from its report, which otherwise follows within an hour.
+	if $runs_keylime && ! $runs_openbao; then omen-agent report >/dev/null 2>&1 || true; fi
 	! $has_failed || exit 1
 	echo "Each job has done its work."
 }
