@@ -50,7 +50,7 @@ func (s *session) assumeRootNamespace(bao *openbao.Client) error {
 
 // findFleetBelow returns a namespace below that of bao in which the token can see a fleet, or "".
 func findFleetBelow(bao *openbao.Client) string {
-	for _, name := range bao.Child().Namespaces() {
+	for name := range bao.Child().Namespaces() {
 		if bao.Child().WithNamespace(name).FindMounts().Err() == nil {
 			return name
 		}

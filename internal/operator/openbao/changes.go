@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -83,7 +85,7 @@ func (c *Client) StoreFleetFile(content []byte) {
 // Fleets returns a client for each namespace that has an auth method which the token may see.
 func (c *Client) Fleets() (fleets []*Client) {
 	root := c.WithNamespace("")
-	for _, namespace := range append([]string{""}, root.Namespaces()...) {
+	for _, namespace := range slices.AppendSeq([]string{""}, root.Namespaces()) {
 		fleet := root.Child().WithNamespace(namespace).FindMounts()
 		if errors.Is(fleet.Err(), ErrNoAuthMethod) {
 			continue
@@ -94,12 +96,21 @@ func (c *Client) Fleets() (fleets []*Client) {
 	return fleets
 }
 
-// Namespaces returns the full names of all namespaces below the client's. Only the first list must be allowed.
-func (c *Client) Namespaces() (names []string) {
+// Namespaces yields the full names of all namespaces below the client's. Only the first list must be allowed.
+func (c *Client) Namespaces() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		pending := c.innerNamespaces()
+		for len(pending) > 0 && yield(pending[0]) {
+			name := pending[0]
+			pending = pending[1:]
+			c.WithNamespace(name).IfAllowed(func(inner *Client) { pending = append(pending, inner.innerNamespaces()...) })
+		}
+	}
+}
+
+func (c *Client) innerNamespaces() (names []string) {
 	for _, name := range c.ListKeys("sys/namespaces") {
-		name = path.Join(c.Namespace, name)
-		names = append(names, name)
-		c.WithNamespace(name).IfAllowed(func(inner *Client) { names = append(names, inner.Namespaces()...) })
+		names = append(names, path.Join(c.Namespace, name))
 	}
 	return names
 }
