@@ -141,35 +141,27 @@ func storeKeylimeUpdate(ctx context.Context, s logical.Storage, update keylimest
 
 // applyKeylimeUpdate copies an update into the host's record, and keeps track of violations.
 func applyKeylimeUpdate(record *keylimestate.Record, update keylimestate.Update, now time.Time) {
-	isKnownFailure := record.Status.Violation
+	hadViolation := record.Status.Violation
 	record.Status = update.Status
 	if record.WantsPrograms() && update.Programs != nil {
 		record.Programs = update.Programs
 	}
 	applyKeylimeBinding(record, update.Binding)
-	if record.Settings != nil && record.Settings.Reset && !record.NeedsAdd() {
-		record.Settings.Reset = false // a reset is good for one failure only
+	// The controller has carried out a reset once it has added the agent again.
+	isReset := record.Settings != nil && record.Settings.Reset && !record.NeedsAdd()
+	isNewViolation := update.Status.Violation && (!hadViolation || isReset)
+	if isReset {
 		record.Violation = nil
-		isKnownFailure = false
 	}
-	if !update.Status.Violation {
-		return
+	if isNewViolation && (record.OpenViolation() == nil || record.Violation == nil) { // an earlier one that is still open stays
+		record.Violation = &keylimestate.Violation{Reason: update.Status.Reason, At: now.UTC().Truncate(time.Second)}
 	}
-	if !isKnownFailure {
-		recordViolation(record, update.Status.Reason, now)
+	// A request for a reset is good for one failure, and only for one that the operator knew of.
+	if record.Settings != nil && (isReset || isNewViolation) {
+		record.Settings.Reset = false
 	}
-	if record.Violation != nil && record.Violation.Files == nil {
+	if update.Status.Violation && record.Violation != nil && record.Violation.Files == nil {
 		record.Violation.Files = update.ViolatingFiles
-	}
-}
-
-// recordViolation keeps an earlier violation that is still open.
-func recordViolation(record *keylimestate.Record, reason string, now time.Time) {
-	if record.OpenViolation() == nil || record.Violation == nil {
-		record.Violation = &keylimestate.Violation{Reason: reason, At: now.UTC().Truncate(time.Second)}
-	}
-	if record.Settings != nil {
-		record.Settings.Reset = false // the operator has requested it without knowing of this violation
 	}
 }
 

@@ -4,7 +4,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -46,13 +45,13 @@ func (c *statusCommand) Run(s *session) error {
 	if interruptErr := finish(); interruptErr != nil {
 		return cmp.Or(err, interruptErr)
 	}
-	if errors.Is(err, errNewSite) {
-		termsafe.Fprintf(s.stderr, "omen: %s\n", err)
-		return s.sendHeartbeat()
-	}
 	if err != nil {
 		c.sendAlert(s, alarm.Critical, alertReason(err))
 		return err
+	}
+	if result == nil {
+		termsafe.Fprintf(s.stderr, "omen: OpenBao has had no host yet, so the fleet check sends no alert\n")
+		return s.sendHeartbeat()
 	}
 	var heartbeatErr error
 	if result.OK {
@@ -75,6 +74,7 @@ func (c *statusCommand) Run(s *session) error {
 	return errorIfDifferent(!result.OK)
 }
 
+// assess returns no report for the timer's check of a new site.
 func (c *statusCommand) assess(s *session) (*health.Report, error) {
 	file, err := s.readOptionalFleet(c.File)
 	if err != nil {
@@ -90,8 +90,9 @@ func (c *statusCommand) assess(s *session) (*health.Report, error) {
 		return nil, err
 	}
 	if jobs.IsStatusUnit() {
-		if err := c.trackHosts(s, state); err != nil {
-			return nil, err
+		s.recordHosts(state)
+		if c.isNewSite(s, state) {
+			return nil, nil
 		}
 	}
 	state.Gaps.Value, state.Gaps.Err = jobs.FindGaps(s.ctx)

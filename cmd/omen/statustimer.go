@@ -3,29 +3,28 @@
 package main
 
 import (
-	"errors"
-
 	"funlab.casa/omen/internal/operator/jobs"
 	"funlab.casa/omen/internal/operator/snapshot"
 	"funlab.casa/omen/internal/util/termsafe"
 )
 
-// errNewSite ends the timer's check without an alert, because omen-setup starts the timer before "omen init".
-var errNewSite = errors.New("OpenBao has had no host yet, so the fleet check sends no alert")
-
-// trackHosts tells the timer's check whether a fleet without hosts is new, or has lost them.
-func (c *statusCommand) trackHosts(s *session, state *snapshot.Snapshot) error {
-	switch {
-	case len(state.Hosts) > 0:
-		if err := jobs.RecordHosts(); err != nil {
-			termsafe.Fprintf(s.stderr, "omen: cannot record that the fleet has hosts: %s\n", err)
-		}
-	case jobs.HadHosts():
-		state.HadHosts = true
-	case !state.NotOpenBao && c.hasNoHostPolicy(s):
-		return errNewSite
+// recordHosts remembers that the fleet has hosts, and tells a later check that it had some.
+func (s *session) recordHosts(state *snapshot.Snapshot) {
+	if len(state.Hosts) == 0 {
+		state.HadHosts = jobs.HadHosts()
+		return
 	}
-	return nil
+	if err := jobs.RecordHosts(); err != nil {
+		termsafe.Fprintf(s.stderr, "omen: cannot record that the fleet has hosts: %s\n", err)
+	}
+}
+
+// isNewSite reports whether OpenBao is known never to have had a host. omen-setup starts the timer before "omen init".
+func (c *statusCommand) isNewSite(s *session, state *snapshot.Snapshot) bool {
+	if len(state.Hosts) > 0 || state.HadHosts || state.NotOpenBao {
+		return false
+	}
+	return c.hasNoHostPolicy(s)
 }
 
 // hasNoHostPolicy reports whether OpenBao is known to have no host's policy. Those policies outlast the auth

@@ -145,29 +145,11 @@ func (r *jobRun) update(ctx context.Context) error {
 		return err
 	}
 	policy := r.buildPolicy()
-	incoming, onHost := r.builder.refusals()
-	answer := keylimestate.Programs{
-		Stage: keylimestate.StageChecked, Assigned: r.job.previous.Assigned,
-		List: r.listDigest, Additions: policy.Origin.Digest, Refused: slices.Concat(incoming, onHost), UserJobs: r.builder.unlistedUserJobs(policy),
+	answer, mayAssign, err := r.judge(ctx, policy)
+	if err != nil {
+		return err
 	}
-	// A policy that is lost or from a backup needs the check too. It lacks the packages that the host has upgraded
-	// since it booted. The additions and the host's list may be as old as the backup.
-	if !answer.Assigned || !r.stored.exists || r.job.isRestored {
-		if err := r.check(ctx, policy, len(onHost), &answer); err != nil {
-			return err
-		}
-	}
-	isClean := answer.Stage == keylimestate.StageAssigning
-	if answer.Assigned && isClean {
-		answer.Stage = keylimestate.StageChecked
-	}
-	if answer.Stage == keylimestate.StageChecked && len(onHost) > 0 {
-		answer.Detail = fmt.Sprintf("the host has the package %s, which %s", onHost[0].Package, onHost[0].Reason.Describe())
-	}
-	if r.job.precedesAdd && r.result.mayLackKernel {
-		answer.Detail = describeLogError(r.hostLog.err)
-	}
-	// Such a policy is not stored until the host has passed the check, because its agent would be added with it.
+	// A host that has its own policy would be added with the stored one, so it must have passed any check first.
 	mayStore := !answer.Assigned || answer.Stage == keylimestate.StageChecked
 	if mayStore {
 		if err := r.store(ctx, policy); err != nil {
@@ -176,8 +158,40 @@ func (r *jobRun) update(ctx context.Context) error {
 	}
 	r.result.answer = answer
 	r.result.isComplete = mayStore
-	r.result.mayAssign = isClean && r.builder.list.Ready && len(incoming) == 0
+	r.result.mayAssign = mayAssign
 	return r.downloadErr
+}
+
+// judge returns the answer to a list whose packages are all resolved or refused.
+func (r *jobRun) judge(ctx context.Context, policy allowlist.Policy) (answer keylimestate.Programs, mayAssign bool, err error) {
+	incoming, onHost := r.builder.refusals()
+	answer = keylimestate.Programs{
+		Stage: keylimestate.StageChecked, Assigned: r.job.previous.Assigned,
+		List: r.listDigest, Additions: policy.Origin.Digest, Refused: slices.Concat(incoming, onHost), UserJobs: r.builder.unlistedUserJobs(policy),
+	}
+	if r.needsCheck() {
+		if err := r.check(ctx, policy, len(onHost), &answer); err != nil {
+			return answer, false, err
+		}
+	}
+	hasPassedCheck := answer.Stage == keylimestate.StageAssigning
+	if hasPassedCheck && answer.Assigned {
+		answer.Stage = keylimestate.StageChecked
+	}
+	switch {
+	case r.job.precedesAdd && r.result.mayLackKernel:
+		answer.Detail = describeLogError(r.hostLog.err)
+	case answer.Stage == keylimestate.StageChecked && len(onHost) > 0:
+		answer.Detail = fmt.Sprintf("the host has the package %s, which %s", onHost[0].Package, onHost[0].Reason.Describe())
+	}
+	return answer, hasPassedCheck && r.builder.list.Ready && len(incoming) == 0, nil
+}
+
+// needsCheck reports whether the host's IMA log must pass the policy. That also holds for a policy that is lost or from
+// a backup, which lacks the packages that the host has upgraded since it booted. The additions and the host's list may
+// be as old as that backup.
+func (r *jobRun) needsCheck() bool {
+	return !r.job.previous.Assigned || !r.stored.exists || r.job.isRestored
 }
 
 // pruneIfDue prunes only with a log that lists programs.

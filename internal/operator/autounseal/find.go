@@ -33,25 +33,38 @@ func findListener(ctx context.Context, bao *openbao.Client, unit unitOwner, seal
 		return l, s, errhint.Errorf("set BAO_ADDR to an HTTPS address, such as https://bao.example.test:8200", "key shares are only sent over TLS, which %s does not use", bao.Address)
 	}
 	l = listener{Name: cmp.Or(openbao.ServerName(), server.Hostname()), CA: listenerCAs(bao), owner: unit}
-	var addresses []string
-	port := cmp.Or(server.Port(), "443")
-	if !sealed { // a sealed OpenBao does not serve its configuration
-		authenticated := openbao.Connect(ctx).WithNamespace("")
-		addresses = localAddresses(ctx, configuredTLSAddresses(authenticated, port)...)
-		bao.Fail(authenticated.Err())
-	}
-	if len(addresses) == 0 { // OpenBao is sealed, or listed another node's listeners
-		addresses = localAddresses(ctx, net.JoinHostPort(server.Hostname(), port))
-	}
 	if err := bao.Err(); err != nil {
+		return l, s, err
+	}
+	addresses, err := candidateAddresses(ctx, server, sealed)
+	if err != nil {
 		return l, s, err
 	}
 	return l.firstRespondingAddress(ctx, addresses)
 }
 
+// candidateAddresses returns the addresses of this machine on which OpenBao may listen. It prefers those of OpenBao's
+// configuration. A sealed OpenBao does not serve that, and a cluster may serve another node's, so the fallback is server.
+func candidateAddresses(ctx context.Context, server *url.URL, sealed bool) ([]string, error) {
+	port := cmp.Or(server.Port(), "443")
+	if !sealed {
+		configured, err := configuredTLSAddresses(openbao.Connect(ctx).WithNamespace(""), port)
+		if err != nil {
+			return nil, err
+		}
+		if local := localAddresses(ctx, configured...); len(local) > 0 {
+			return local, nil
+		}
+	}
+	return localAddresses(ctx, net.JoinHostPort(server.Hostname(), port)), nil
+}
+
 // firstRespondingAddress tries each address in order, and returns a copy of l with the first address that
 // returns a seal status.
 func (l listener) firstRespondingAddress(ctx context.Context, addresses []string) (listener, sealStatus, error) {
+	if len(addresses) == 0 {
+		return l, sealStatus{}, errhint.Errorf(wrongMachineHint, "the OpenBao at BAO_ADDR runs on another machine")
+	}
 	var firstErr error
 	for _, address := range addresses {
 		l.Address = address
@@ -61,12 +74,12 @@ func (l listener) firstRespondingAddress(ctx context.Context, addresses []string
 		}
 		firstErr = cmp.Or(firstErr, err)
 	}
-	return l, sealStatus{}, &errhint.Error{Hint: cmp.Or(errhint.Of(firstErr), wrongMachineHint), Err: cmp.Or(firstErr, errors.New("the OpenBao at BAO_ADDR runs on another machine"))}
+	return l, sealStatus{}, &errhint.Error{Hint: cmp.Or(errhint.Of(firstErr), wrongMachineHint), Err: firstErr}
 }
 
 // configuredTLSAddresses returns the addresses of OpenBao's TCP listeners that use TLS. Addresses
 // with the given port come first.
-func configuredTLSAddresses(bao *openbao.Client, port string) (addresses []string) {
+func configuredTLSAddresses(bao *openbao.Client, port string) (addresses []string, err error) {
 	type entry struct {
 		Type   string
 		Config map[string]any
@@ -86,7 +99,7 @@ func configuredTLSAddresses(bao *openbao.Client, port string) (addresses []strin
 	if len(addresses) == 0 {
 		bao.Failf("give a listener a certificate, and remove its tls_disable setting", "OpenBao has no listener with TLS, and key shares are only sent to a verified server")
 	}
-	return addresses
+	return addresses, bao.Err()
 }
 
 // localAddresses resolves each HOST:PORT and returns the results that belong to this machine. A
