@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -18,23 +19,31 @@ import (
 // ReplaceTPM plans to assign a new TPM to a host. The tpm argument is a TPM ID, or the code of a
 // machine that is pending approval. The host keeps its names, roles and state.
 func ReplaceTPM(bao *openbao.Client, name, tpm string) *plan.Plan {
-	p := &plan.Plan{Bao: bao, Lock: bao.FleetLock()}
+	p, banned := ReplaceLostTPM(bao, name, tpm)
+	var notes []string
+	for _, old := range banned {
+		notes = append(notes, fmt.Sprintf("the previous TPM, %s, will be banned. To lift the ban later: %s", old, termsafe.Command("omen", "unban", string(old))))
+	}
+	p.Notes = append(notes, p.Notes...)
+	return p
+}
+
+// ReplaceLostTPM is like [ReplaceTPM], but returns the TPMs that the plan bans instead of notes about them.
+func ReplaceLostTPM(bao *openbao.Client, name, tpm string) (p *plan.Plan, banned []attest.TPMID) {
+	p = &plan.Plan{Bao: bao, Lock: bao.FleetLock()}
 	h := snapshot.RequireHost(bao, name)
 	id := findTPM(bao, tpm)
 	if slices.Index(h.TPMIDs, id) == 0 {
-		return p
+		return p, nil
 	}
 	p.Add("replace the TPM of "+name+" with "+string(id), openbao.Write(bao.HostPath(name)+"/replace", openbao.Fields{"tpm_ids": string(id)}))
-	for _, old := range lists.Subtract(h.TPMIDs, id) {
-		p.Notef("the previous TPM, %s, will be banned. To lift the ban later: %s", old, termsafe.Command("omen", "unban", string(old)))
-	}
 	if h.LoginKey.OperatorKey() != "" {
 		p.Notef("%s keeps its login key. If its disk is new too, record a new key afterwards: %s", name, termsafe.Command("omen", "apply", name))
 	}
 	if len(h.PCRDigests) > 0 {
 		p.Notef(`the accepted boot states of %s will be cleared. To enforce the new one, keep boot = "enforce" in fleet.toml and run "omen apply" after the host's next login`, name)
 	}
-	return p
+	return p, lists.Subtract(h.TPMIDs, id)
 }
 
 // findTPM parses idOrCode as a TPM ID, or else looks up the TPM ID of the pending machine with that

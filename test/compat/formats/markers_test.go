@@ -57,7 +57,7 @@ var crossProgramMessages = []struct {
 	// The omen command searches for " the fleet " to detect a held lock.
 	{"has been changing the fleet ", 1},
 	{"changed the fleet at ", 1},
-	// The omen command searches for "way_in=pending" if it cannot approve a TPM.
+	// The omen command of edc1b801 searches for "way_in=pending" if it cannot approve a TPM.
 	{"has way_in=pending: ", 1},
 }
 
