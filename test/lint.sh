@@ -16,8 +16,12 @@ golangci_lint=$(go tool -modfile=tools/go.mod -n golangci-lint)
 "$golangci_lint" run ./... # includes go vet
 (cd bench && "$golangci_lint" run -c ../.golangci.yml ./...)
 git ls-files --cached --others --exclude-standard '*.sh' .ci/run | xargs shellcheck
-# The files of omen-setup share their variables, so only the whole program shows a misspelled one.
-sed '/^# shellcheck/d' dist/setup/*.sh | shellcheck --shell=sh --include=SC2154 -
+# The files of omen-setup share their variables, so only the whole program shows a misspelled or unused one.
+sed '/^# shellcheck/d' dist/setup/*.sh | shellcheck --shell=sh --include=SC2034,SC2154 -
+if grep -ohE '^[a-z_]+\(\)' dist/setup/*.sh | sort | uniq --repeated | grep .; then
+	echo "lint: omen-setup defines these functions more than once" >&2
+	exit 1
+fi
 (cd tools && go mod verify >/dev/null && go tool golangci-lint run -c ../.golangci.yml ./...)
 for module in . bench; do
 	(cd "$module" && go mod tidy -diff)

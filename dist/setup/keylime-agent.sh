@@ -3,10 +3,12 @@
 #
 # This file exports the image. omen reaches the hosts and Keylime, in internal/operator/keylimeimage.
 
-by_hand="See \"Install the image on a host\" in $docs/install.md"
-tag=$agent_tag
+keylime_agent_prepare() {
+	by_hand="See \"Install the image on a host\" in $docs/install.md"
+	tag=$agent_tag
+}
 
-usage() {
+keylime_agent_usage() {
 	cat <<END
 Usage: omen-setup keylime-agent [--tag TAG] [--file FILE] [--skip-policy] HOST...
 
@@ -35,7 +37,7 @@ Example:
 END
 }
 
-check_arguments() {
+keylime_agent_check_arguments() {
 	has_host=
 	while [ $# -gt 0 ]; do
 		case $1 in
@@ -68,7 +70,7 @@ export_image() {
 	rm "$work/image.tar"
 }
 
-run() {
+keylime_agent_run() {
 	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Export the image\" in $docs/install.md"
 	echo "Checking the hosts."
 	outcome=0

@@ -1,12 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh disable=SC2034,SC2154 # omen-setup.sh shares its variables
 
-# shellcheck source=/dev/null
-. "$share/setup/keylime-update.sh"
-
-by_hand="See \"Start Keylime's servers in containers\" in $docs/install.md, \"Check a running site\" in $docs/migrate.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
-tag=$servers_tag
-
 quadlets=/etc/containers/systemd
 tenant=/usr/local/bin/keylime_tenant
 policy_tool=/usr/local/bin/keylime-policy
@@ -20,7 +14,12 @@ first_start=$keylime_state/first-start
 # This directory exists during an update. It has the old files and data, the new tag, and the attested Keylime agents.
 update=$keylime_state/update
 
-usage() {
+keylime_servers_prepare() {
+	by_hand="See \"Start Keylime's servers in containers\" in $docs/install.md, \"Check a running site\" in $docs/migrate.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
+	tag=$servers_tag
+}
+
+keylime_servers_usage() {
 	cat <<END
 Usage: omen-setup keylime-servers [--tag TAG]
 
@@ -40,7 +39,7 @@ Example:
 END
 }
 
-check_arguments() { [ $# = 0 ] || die_with_usage; }
+keylime_servers_check_arguments() { [ $# = 0 ] || die_with_usage; }
 
 # print_file FILE TAG prints the package's version of one of $server_files.
 print_file() {
@@ -197,7 +196,7 @@ start_new_servers() {
 	rm -r "$first_start"
 }
 
-run() {
+keylime_servers_run() {
 	exec 9>/run/omen-setup-keylime.lock
 	flock --nonblock 9 || die "another omen-setup is changing Keylime's servers"
 	check_keylime_machine

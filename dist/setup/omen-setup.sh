@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: Apache-2.0
 #
 # The omen package installs this file as /usr/bin/omen-setup, and the other files of this directory in
-# /usr/share/omen/setup. Each of those defines usage, check_arguments and run for one command.
+# /usr/share/omen/setup. A command's file defines COMMAND_prepare, COMMAND_usage, COMMAND_check_arguments and
+# COMMAND_run. All files share their functions and variables.
 # shellcheck disable=SC2034 # the commands' files use the variables
 set -eu
 umask 022
@@ -15,7 +16,7 @@ images=quay.io/keylime
 share=/usr/share/omen
 docs=/usr/share/doc/omen/docs
 
-usage() {
+main_usage() {
 	cat <<END
 Usage: omen-setup COMMAND [ARGUMENT...]
 
@@ -50,7 +51,7 @@ refuse() {
 }
 
 die_with_usage() {
-	usage >&2
+	"${subcommand}_usage" >&2
 	exit 2
 }
 
@@ -129,29 +130,34 @@ finish() {
 	[ "$status" = 0 ] || echo "omen-setup: the setup is unfinished. To continue, run the same command again." >&2
 }
 
-work='' container='' secret_file='' has_trial='' is_portable='' tag='' chosen_tag='' by_hand=''
+for part in safeguards targets trials keylime-update openbao keylime-servers keylime-agent protect restore; do
+	# shellcheck source=/dev/null
+	. "$share/setup/$part.sh"
+done
+
+subcommand=main work='' container='' secret_file='' has_trial='' is_portable='' tag='' chosen_tag='' by_hand=''
 case ${1-} in
 openbao | keylime-servers | keylime-agent | protect | restore)
-	# shellcheck source=/dev/null
-	. "$share/setup/$1.sh"
+	subcommand=$(echo "$1" | tr - _)
+	"${subcommand}_prepare"
 	shift
 	;;
 -h | --help) ;;
 *) die_with_usage ;;
 esac
 for argument; do
-	case $argument in -h | --help) usage && exit ;; esac
+	case $argument in -h | --help) "${subcommand}_usage" && exit ;; esac
 done
 if [ -n "$tag" ] && [ "${1-}" = --tag ]; then
 	case ${2-} in '' | *[!A-Za-z0-9._-]*) die_with_usage ;; esac
 	tag=$2 chosen_tag=$2
 	shift 2
 fi
-check_arguments "$@"
+"${subcommand}_check_arguments" "$@"
 
 [ "$(id -u)" = 0 ] || die "this command needs root"
 [ "$is_portable" ] || check_system "this machine" </etc/os-release
 work=$(mktemp -d /var/tmp/omen-setup.XXXXXX)
 trap finish EXIT
 trap 'exit 1' HUP INT PIPE TERM
-run "$@"
+"${subcommand}_run" "$@"

@@ -1,17 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh disable=SC2034,SC2154 # omen-setup.sh shares its variables
-# shellcheck source=/dev/null
 
-. "$share/setup/safeguards.sh"
-. "$share/setup/targets.sh"
-. "$share/setup/trials.sh"
-
-by_hand="See \"Set up monitoring and alerts\" in $docs/monitoring.md"
-profile=/etc/profile.d/openbao.sh
-is_portable=yes # it needs only systemd
 program_limits='cannot write to /etc, /usr, /home or /root'
 
-usage() {
+protect_prepare() {
+	by_hand="See \"Set up monitoring and alerts\" in $docs/monitoring.md"
+	bao_caller='env' # the operator's shell has the address and the token
+	is_portable=yes # it needs only systemd
+}
+
+protect_usage() {
 	cat <<END
 Usage: omen-setup protect [--alert TARGET] [--copy TARGET] [--heartbeat URL]
 
@@ -45,7 +43,7 @@ Example:
 END
 }
 
-check_arguments() {
+protect_check_arguments() {
 	unset alert heartbeat # they would stay exported if the caller had exported them
 	alert='' copy='' heartbeat=''
 	while [ $# != 0 ]; do
@@ -85,9 +83,7 @@ find_targets() {
 	fi
 }
 
-call_bao() { "$@"; }
-
-check_machine() {
+check_machine_to_protect() {
 	if systemctl is-enabled --quiet openbao.service 2>/dev/null; then
 		systemctl is-active --quiet openbao.service ||
 			die "openbao.service is enabled, but does not run" "start and unseal OpenBao, and run the same command again"
@@ -217,14 +213,15 @@ run_jobs() {
 	echo "Each job has done its work."
 }
 
-run() {
+protect_run() {
 	exec 9>/run/omen-setup.lock
 	flock --nonblock 9 || die "another omen-setup is running"
 	begin_trial
 	find_targets
 	# sudo drops the variables of the profile.
+	# shellcheck source=/dev/null
 	if [ -z "${BAO_ADDR-}${VAULT_ADDR-}" ] && [ -e "$profile" ]; then . "$profile"; fi
-	check_machine
+	check_machine_to_protect
 	enable_safeguards
 	if $has_backup && $runs_keylime; then prepare_keylime_backup; fi
 	[ -z "$alert" ] || set_alert

@@ -1,19 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh disable=SC2034,SC2154 # omen-setup.sh shares its variables
-# shellcheck source=/dev/null
 #
 # "omen restore" checks the backup and puts its files back. This file installs Keylime and turns on the timers, with
 # the functions of the other commands.
 
-. "$share/setup/openbao.sh"
-. "$share/setup/keylime-servers.sh"
-. "$share/setup/trials.sh"
-
-by_hand="See \"Restore by hand\" in $docs/reference/restore.md"
-tag='' # the backup names the tag, so this command takes no --tag
 keylime_marker=/var/lib/omen-restore/keylime-installed
 
-usage() {
+restore_prepare() {
+	by_hand="See \"Restore by hand\" in $docs/reference/restore.md"
+	bao_caller=call_restored_bao
+}
+
+restore_usage() {
 	cat <<END
 Usage: omen-setup restore [--in-place | --rehearse] [--yes] FILE [NAME]
 
@@ -39,7 +37,7 @@ Example:
 END
 }
 
-check_arguments() {
+restore_check_arguments() {
 	rehearse=false in_place=false yes=false backup='' name=''
 	for argument; do
 		case $argument in
@@ -92,7 +90,7 @@ check_keylime() {
 	fetch_images
 }
 
-check_machine() {
+check_machine_to_restore() {
 	if is_fact has_openbao; then
 		check_openbao_package
 	elif [ -z "${BAO_ADDR-}${VAULT_ADDR-}" ]; then
@@ -132,8 +130,8 @@ restore_keylime() {
 	systemctl daemon-reload
 }
 
-# call_bao PROGRAM ARGUMENT... runs a program with the login that the operator has entered.
-call_bao() {
+# call_restored_bao PROGRAM ARGUMENT... runs a program with the login that the operator has entered.
+call_restored_bao() {
 	env -i HOME="$HOME" PATH="$PATH" BAO_ADDR="$(fact address)" BAO_TLS_SERVER_NAME="$(fact server_name)" \
 		BAO_CACERT="$(fact ca_file)" BAO_CONFIG_PATH=/dev/null BAO_TOKEN_PATH="$login_file" "$@"
 }
@@ -173,7 +171,7 @@ resume_jobs() {
 renew_credentials() {
 	[ ! -e /etc/omen/status.token ] || store_status_token
 	[ ! -e /etc/omen/backup.token ] || store_backup_token
-	call_bao omen backup setup
+	call_restored_bao omen backup setup
 }
 
 warn_of_test() {
@@ -209,7 +207,7 @@ choose_login_file() {
 	fi
 }
 
-run() {
+restore_run() {
 	exec 9>/run/omen-setup.lock
 	flock --nonblock 9 || die "another omen-setup is running"
 	server_user=openbao
@@ -218,7 +216,7 @@ run() {
 	echo "Checking the backup."
 	omen restore check "$@" -- "$backup" >"$work/facts" || stop
 	if [ -n "$name" ] && ! is_fact is_plain; then die "this backup has OpenBao's configuration, so leave out the name $name"; fi
-	is_fact has_begun || check_machine
+	is_fact has_begun || check_machine_to_restore
 	choose_login_file
 	call_omen restore begin "$@" --yes="$yes" --token-file="$login_file" -- "$backup" >"$work/verified" || stop
 	if $rehearse; then return; fi
@@ -234,5 +232,5 @@ run() {
 		resume_jobs
 	fi
 	test_safeguards
-	call_bao omen restore finish
+	call_restored_bao omen restore finish
 }

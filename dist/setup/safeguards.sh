@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=sh disable=SC2154 # omen-setup.sh shares its variables
 #
-# enable_safeguards turns on what every site needs, and keeps what the site already has. The file that sources this
-# one defines "call_bao PROGRAM ARGUMENT...", which runs a program with OpenBao's address and an administrator's token.
+# enable_safeguards turns on what every site needs, and keeps what the site already has.
 
 openbao_config=/etc/openbao/openbao.hcl
 audit_directory=/var/log/openbao
@@ -22,6 +21,9 @@ described() { sed -n "s/^$1=//p" "$work/machine"; }
 
 # rewrite FILE replaces the content of a site's file. It keeps the mode, and a symlink.
 rewrite() { put "$(stat --dereference --format=%a "$1")" "$(realpath "$1")"; }
+
+# call_bao PROGRAM ARGUMENT... runs a program with OpenBao's address and an administrator's token.
+call_bao() { "$bao_caller" "$@"; }
 
 # call_root_bao calls the root namespace, which alone has snapshots and audit devices.
 call_root_bao() { call_bao env -u BAO_NAMESPACE -u VAULT_NAMESPACE "$@"; }
