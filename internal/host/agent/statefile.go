@@ -17,12 +17,13 @@ import (
 	"funlab.casa/omen/internal/host/secrets"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/alarm"
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
 const (
 	// stateFileName is the name of the state file in the state directory.
-	stateFileName = "status.json"
+	stateFileName = savedpaths.AgentStatusName
 	// stateFileVersion increases when a JSON key changes its meaning, but not when a key is added.
 	stateFileVersion = 1
 )

@@ -14,6 +14,7 @@ import (
 
 	"funlab.casa/omen/internal/keylime/allowlist"
 	"funlab.casa/omen/internal/shared/keylimestate"
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
@@ -25,10 +26,10 @@ const (
 	configFile = "apt.json"
 
 	// stateDir has the unit's files, in the following subdirectories.
-	stateDir    = "/var/lib/omen-agent-packages"
-	answersDir  = "answers"  // an [answer] for each host
-	packagesDir = "packages" // a [record] for each version of a package
-	indexesDir  = "indexes"  // apt's lists for each file of sources and each architecture
+	stateDir    = savedpaths.PackageCache
+	answersDir  = "answers"                 // an [answer] for each host
+	packagesDir = savedpaths.PackageRecords // a [record] for each version of a package
+	indexesDir  = "indexes"                 // apt's lists for each file of sources and each architecture
 	tempDir     = "tmp"
 
 	maxFileSize = 16 << 20

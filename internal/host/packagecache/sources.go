@@ -14,11 +14,12 @@ import (
 	"slices"
 	"strings"
 
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
 // SourcesDir holds the apt sources that hosts use besides those of the tenant's host.
-const SourcesDir = "/etc/omen-agent/package-sources.d"
+const SourcesDir = savedpaths.PackageSources
 
 // An aptConfig is a copy of apt's configuration. The daemon makes it, because the unit cannot read files
 // that hold passwords.

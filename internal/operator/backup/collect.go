@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/util/lists"
 	"funlab.casa/omen/internal/util/safefs"
 )
@@ -29,7 +30,7 @@ const (
 	// Profile tells bao and omen where OpenBao is.
 	Profile = "/etc/profile.d/openbao.sh"
 
-	agentStateFile = "/var/lib/omen-agent/state/status.json"
+	agentStateFile = savedpaths.AgentStateDir + "/" + savedpaths.AgentStatusName
 	maxFileSize    = 64 << 20 // the archive leaves out a larger file, unless it is a database
 	maxTextSize    = 1 << 20  // of a file that the job only searches
 )

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"testing"
 
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -51,8 +52,8 @@ func collectFiles(t *testing.T, m Machine, manifest *Manifest) (saved files, err
 
 func TestLargeFileIsLeftOutAndCostsNothingElse(t *testing.T) {
 	const config = `listener "tcp" { tls_cert_file = "/opt/openbao/tls/tls.crt" }`
-	for _, large := range []string{"/etc/openbao/a-plugin", ConfigDir + "/a-log", packageCacheDir + "/packages/a-record"} {
-		m := newMachine(t, files{large: "", ServerConfigFile: config, "/opt/openbao/tls/tls.crt": "certificate", StatusEnvironment: "A=1", packageCacheDir + "/packages/b": "b"})
+	for _, large := range []string{"/etc/openbao/a-plugin", ConfigDir + "/a-log", savedpaths.PackageCache + "/packages/a-record"} {
+		m := newMachine(t, files{large: "", ServerConfigFile: config, "/opt/openbao/tls/tls.crt": "certificate", StatusEnvironment: "A=1", savedpaths.PackageCache + "/packages/b": "b"})
 		must.OK(t, os.Truncate(m.Path(large), maxFileSize+1))
 		manifest := &Manifest{OpenBao: new(OpenBaoPart)}
 		saved := must.Get(collectFiles(t, m, manifest))(t)

@@ -11,26 +11,15 @@ import (
 	"regexp"
 	"strings"
 
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
-// The files from which the tenant's host learns which programs a package has. Package packagecache reads them.
-const (
-	// PackageSourcesDir holds the apt sources that hosts use besides those of the tenant's host.
-	PackageSourcesDir = "/etc/omen-agent/package-sources.d"
-
-	packageCacheDir = "/var/lib/omen-agent-packages"
-	packageRecords  = "packages" // in packageCacheDir
-)
-
-// checksumsDir holds the checksums of the Keylime agent's image, until a runtime policy needs them.
-const checksumsDir = "/var/lib/omen-checksums"
-
 // addPackageFiles adds what attest_programs needs, and Omen cannot download again.
 func (c *collector) addPackageFiles() error {
-	c.addTree(MachineFiles, checksumsDir, nil)
-	c.addSources(MachineFiles, PackageSourcesDir)
-	if !exists(c.Path(packageCacheDir)) { // no host has named a package to this machine
+	c.addTree(MachineFiles, savedpaths.Checksums, nil)
+	c.addSources(MachineFiles, savedpaths.PackageSources)
+	if !exists(c.Path(savedpaths.PackageCache)) { // no host has named a package to this machine
 		return nil
 	}
 	for _, name := range []string{"/etc/apt/sources.list", "/etc/apt/sources.list.d"} {
@@ -65,12 +54,12 @@ func (c *collector) addSources(group Group, name string) {
 // addPackageRecords adds the digests of each package, which may have left its archive. It follows no symlink
 // inside the cache, because the cache's user handles files from the network.
 func (c *collector) addPackageRecords() error {
-	cache, err := safefs.Open(c.Path("/"), packageCacheDir)
+	cache, err := safefs.Open(c.Path("/"), savedpaths.PackageCache)
 	if err != nil {
 		return err
 	}
 	defer cache.Close()
-	records, err := cache.OpenSubdir(packageRecords)
+	records, err := cache.OpenSubdir(savedpaths.PackageRecords)
 	if err != nil {
 		return safefs.IgnoreNotExist(err)
 	}
@@ -85,7 +74,7 @@ func (c *collector) addPackageRecords() error {
 			continue
 		}
 		if errors.Is(err, safefs.ErrTooLarge) {
-			c.leaveOutLargeFile(path.Join(packageCacheDir, packageRecords, name))
+			c.leaveOutLargeFile(path.Join(savedpaths.PackageCache, savedpaths.PackageRecords, name))
 			continue
 		}
 		if err != nil {
@@ -93,7 +82,7 @@ func (c *collector) addPackageRecords() error {
 			continue
 		}
 		// The record gets root as its owner. systemd hands the directory to the unit's user at its next start.
-		header := &tar.Header{Name: string(MachineFiles) + path.Join(packageCacheDir, packageRecords, name), Mode: 0o644, ModTime: c.manifest.Time}
+		header := &tar.Header{Name: string(MachineFiles) + path.Join(savedpaths.PackageCache, savedpaths.PackageRecords, name), Mode: 0o644, ModTime: c.manifest.Time}
 		if err := c.writeEntry(header, record.Content); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"testing"
 
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -17,8 +18,8 @@ func TestAptFilesAreSavedOnlyWithPackageCache(t *testing.T) {
 }
 
 func TestSymlinkInPackageCacheIsNotFollowed(t *testing.T) {
-	m := newMachine(t, files{"/etc/private": "secret", packageCacheDir + "/packages/.temporary": ""})
-	must.OK(t, os.Symlink(m.Path("/etc/private"), m.Path(packageCacheDir+"/packages/0123")))
+	m := newMachine(t, files{"/etc/private": "secret", savedpaths.PackageCache + "/packages/.temporary": ""})
+	must.OK(t, os.Symlink(m.Path("/etc/private"), m.Path(savedpaths.PackageCache+"/packages/0123")))
 	if saved, err := collectFiles(t, m, new(Manifest)); err == nil || len(saved) > 0 {
 		t.Errorf("got %v, and saved %q", err, saved)
 	}

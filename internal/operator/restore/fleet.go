@@ -129,15 +129,13 @@ func (r *Restore) replaceTPM(ctx context.Context, fleet *openbao.Client, name st
 	if err := json.Unmarshal([]byte(output), &identity); err != nil {
 		return fmt.Errorf("read the output of omen-agent identity: %w", err)
 	}
-	plan := admin.ReplaceTPM(fleet, name, string(identity.TPM))
+	plan, _ := admin.ReplaceLostTPM(fleet, name, string(identity.TPM))
 	if err := plan.Execute(); err != nil {
 		return err
 	}
 	r.note("The host %s has this machine's TPM, %s. If the fleet file lists its tpm, correct that line.", name, identity.TPM)
 	for _, note := range plan.Notes {
-		if !strings.Contains(note, "omen unban") { // nobody needs the lost machine's TPM again
-			r.note("For %s, %s", name, note)
-		}
+		r.note("For %s, %s", name, note)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"path"
 
 	"funlab.casa/omen/internal/operator/backup"
+	"funlab.casa/omen/internal/shared/savedpaths"
 )
 
 // placeAptSources gives the hosts' packages the sources of the lost machine. It leaves this machine's apt alone,
@@ -27,7 +28,7 @@ func (r *Restore) placeAptSources() error {
 		if own, err := os.ReadFile(r.Path(name)); err == nil && bytes.Equal(own, saved) {
 			return nil
 		}
-		target := path.Join(backup.PackageSourcesDir, "from-backup-"+path.Base(name))
+		target := path.Join(savedpaths.PackageSources, "from-backup-"+path.Base(name))
 		r.note("Hosts may run the packages of the lost machine's %s, which is now %s.", name, target)
 		return place(r.Path(target), header, bytes.NewReader(saved))
 	})

@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
-	"funlab.casa/omen/internal/operator/backup"
 	"funlab.casa/omen/internal/operator/openbao"
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -20,13 +20,13 @@ func TestRestoreBringsPackageSourcesBack(t *testing.T) {
 	s := newSite(t)
 	old := newMachine(t, "keylime")
 	restored := map[string]string{
-		backup.PackageSourcesDir + "/ubuntu.sources": "Types: deb\nSigned-By: /etc/apt/keyrings/first.gpg\n /srv/second.asc\n",
-		"/etc/apt/keyrings/first.gpg":                "first key",
-		"/srv/second.asc":                            "second key",
-		"/usr/share/keyrings/vendor.gpg":             "vendor's key",
-		"/etc/apt/trusted.gpg.d/old.gpg":             "key of a source without Signed-By",
-		"/etc/apt/auth.conf.d/vendor.conf":           "machine example.test login a password b",
-		"/var/lib/omen-checksums/image":              "checksums",
+		savedpaths.PackageSources + "/ubuntu.sources": "Types: deb\nSigned-By: /etc/apt/keyrings/first.gpg\n /srv/second.asc\n",
+		"/etc/apt/keyrings/first.gpg":                 "first key",
+		"/srv/second.asc":                             "second key",
+		"/usr/share/keyrings/vendor.gpg":              "vendor's key",
+		"/etc/apt/trusted.gpg.d/old.gpg":              "key of a source without Signed-By",
+		"/etc/apt/auth.conf.d/vendor.conf":            "machine example.test login a password b",
+		"/var/lib/omen-checksums/image":               "checksums",
 	}
 	for name, content := range restored {
 		old.write(name, content, 0o600)
@@ -46,14 +46,14 @@ func TestRestoreBringsPackageSourcesBack(t *testing.T) {
 	r.ConnectToLive = func() *openbao.Client { return s.connect("") }
 	must.OK(t, r.begin(t))
 	restored["/usr/share/keyrings/debian.gpg"] = "new keyring"
-	restored[backup.PackageSourcesDir+"/from-backup-vendor.list"] = old.read(vendor)
+	restored[savedpaths.PackageSources+"/from-backup-vendor.list"] = old.read(vendor)
 	restored["/var/lib/omen-agent-packages/packages/0123"] = "digests"
 	for name, want := range restored {
 		if got := m.read(name); got != want {
 			t.Errorf("%s has %q, want %q", name, got, want)
 		}
 	}
-	for _, name := range []string{vendor, backup.PackageSourcesDir + "/from-backup-debian.sources", "/var/lib/omen-agent-packages/indexes"} {
+	for _, name := range []string{vendor, savedpaths.PackageSources + "/from-backup-debian.sources", "/var/lib/omen-agent-packages/indexes"} {
 		if m.has(name) {
 			t.Errorf("%s was restored", name)
 		}

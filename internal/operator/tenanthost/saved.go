@@ -14,12 +14,13 @@ import (
 
 	"funlab.casa/omen/internal/operator/planner"
 	"funlab.casa/omen/internal/operator/runtimepolicy"
+	"funlab.casa/omen/internal/shared/savedpaths"
 	"funlab.casa/omen/internal/util/safefs"
 )
 
 // systemChecksumDir holds the lists that root has saved. Every user can read them, because omen-setup needs
 // root and "omen apply" does not.
-const systemChecksumDir = "/var/lib/omen-checksums"
+const systemChecksumDir = savedpaths.Checksums
 
 // These start the names of the saved lists.
 const (
