@@ -26,9 +26,14 @@ var toolExcludes = map[string][]string{
 	"/usr/bin/cloud-init":         {`/var/lib/cloud/instances/[^/]+/scripts/runcmd$`},
 	"/usr/sbin/postfix":           {`/var/spool/postfix/(?:usr/)?lib/(?:[^/]+/)?lib[^/]+\.so[.0-9]*$`},
 	"/usr/sbin/dkms":              {`/var/lib/dkms/`, `/usr/lib/modules/[^/]+/updates/dkms/[^/]+\.ko(?:\.\w+)?$`},
+	"/usr/bin/dockerd":            {dockerProbe},
+	"/usr/sbin/dockerd":           {dockerProbe},
 	// The hook is from whichever version has created the repository, and git's samples are never updated either.
 	"/usr/bin/etckeeper": {`/etc/\.git/hooks/(?:pre-commit|[a-z-]+\.sample)$`, `/etc/\.etckeeper$`},
 }
+
+// dockerProbe matches the programs with which Docker's daemon tests which architectures the host can run.
+const dockerProbe = `/var/lib/docker/tmp/qemu-check\d+/check$`
 
 // ToolExcludes returns the sorted exclusions for the tools in the list.
 func (l List) ToolExcludes() (patterns []string) {

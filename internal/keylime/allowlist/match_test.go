@@ -63,6 +63,7 @@ func TestGeneratedProgramsAreExcludedOnlyWithTheirTool(t *testing.T) {
 	for path, tool := range map[string]string{
 		"/etc/console-setup/cached_setup_font.sh":                                "/usr/bin/setupcon",
 		"/etc/.git/hooks/pre-commit":                                             "/usr/bin/etckeeper",
+		"/var/lib/docker/tmp/qemu-check723038260/check":                          "/usr/sbin/dockerd",
 		"/var/lib/cloud/instances/i-0a1/scripts/runcmd":                          "/usr/bin/cloud-init",
 		"/var/spool/postfix/lib/libnss_systemd.so.2":                             "/usr/sbin/postfix",
 		"/var/spool/postfix/usr/lib/x86_64-linux-gnu/libgcc_s.so.1":              "/usr/sbin/postfix",
