@@ -71,6 +71,7 @@ const (
 	keylimePullSubcommand = "keylime-pull"
 
 	programsSubcommand = "programs" // with pull agents and attest_programs
+	aptSubcommand      = "apt"      // likewise, with real quotes and a host that installs packages
 )
 
 // A networkBenchmark is a measurement that runs inside a test network after some setup steps.
@@ -97,6 +98,11 @@ var networkBenchmarks = map[string]*networkBenchmark{
 	programsSubcommand: {scenarios.FleetSteps()[:2], func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
 		return polling.MeasurePrograms(ctx, s.Network, defaultFleetSize)
 	}},
+	aptSubcommand: {scenarios.FleetSteps()[:2], func(ctx context.Context, s *scenarios.Env) (map[string]float64, error) {
+		return polling.MeasureApt(ctx, s.Network)
+	}},
+	verifier2sSubcommand:  newCapacityBenchmark(20, 2*time.Second),
+	verifier30sSubcommand: newCapacityBenchmark(200, 30*time.Second),
 }
 
 // newAgentBenchmark returns the agent benchmark. It samples the agent's memory after the given

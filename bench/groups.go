@@ -70,6 +70,10 @@ var groups = []group{
 		return runInTestNetwork(ctx, b, keylimePullSubcommand)
 	}},
 	{name: "programs", fullOnly: true, measure: measurePrograms},
+	{name: "apt", fullOnly: true, measure: func(ctx context.Context, b *bench) (map[string]float64, error) {
+		return runInTestNetwork(ctx, b, aptSubcommand)
+	}},
+	{name: "verifier", fullOnly: true, measure: measureVerifier},
 	{name: "backup", fullOnly: true, measure: measureBackup},
 	{name: "firsthour", measure: measureFirstHour},
 	{name: "cost", fullOnly: true, measure: measureCost},

@@ -300,10 +300,39 @@ var defaultSections = []section{
 			"The last four rows use the real apt and signed local repositories, without OpenBao or Keylime.",
 		append([]namedMetric{
 			{"programs_quiet_requests_over_plain", atMost(1.1, "requests to OpenBao and the verifier in a quiet fleet, with the setting ÷ without")},
+			{"programs_quiet_audit_over_plain", atMost(1.1, "the same for the bytes of OpenBao's audit log")},
+			{"policy_add_cpu_over_no_hosts", atMost(2, "CPU time of `omen runtime-policy add` with one program, for a policy that no host uses ÷ the same with an empty verifier")},
 			{"programs_update_100_over_store", atMost(2, "seconds to update 100 hosts' policies ÷ seconds in which the verifier stores them")},
 			{"programs_update_1000_over_store", atMost(2, "the same for 1,000 hosts")},
 			{"unattended_upgrade_list_writes", atMost(1, "writes of a host's package list, when apt is called as in one run of unattended-upgrades")},
 		}, packageCacheMetrics...),
+	},
+	{
+		"How long apt waits",
+		"A host with attest_programs runs the real apt, omen-agent and Keylime's Python agent, with swtpm and an imitated IMA log. Two more hosts are simulated. " +
+			"OpenBao, the verifier and omen-agent on the tenant's host are real, with the default intervals for polls and quotes. " +
+			"Each policy has 7,800 digests and 1 MB, and the signed index has 69,000 packages, like Debian's. A stub of systemd starts the real downloads.\n\n" +
+			"Each time is the median of ten installations of a new small package, after random pauses of up to 20 seconds. " +
+			"The host runs each new program at once, and the run fails unless the verifier accepts it. The four situations are measured one after another. " +
+			"The quiet rows are measured as in the section above, with a poll every four seconds.",
+		[]namedMetric{
+			{"apt_wait_seconds", atMost(15, "seconds that apt waits for omen-agent's hook")},
+			{"apt_wait_over_least", atMost(2.5, "that wait ÷ the download, the verifier's store of the policy and two quote intervals")},
+			{"apt_install_seconds", noTarget("seconds of the whole `apt-get install`")},
+			{"apt_wait_stalled_source_over_usual", atMost(2, "the wait while another source of the tenant's host never responds ÷ `apt_wait_seconds`")},
+			{"apt_wait_broken_download_over_usual", atMost(2, "the same with a package in apt's cache that the tenant's host cannot download")},
+			{"apt_wait_stalled_log_over_usual", atMost(1.2, "the same while another host never sends its IMA log")},
+			{"apt_quiet_requests_over_plain", atMost(1.1, "requests to OpenBao and the verifier while nothing changes, with the setting ÷ without")},
+			{"apt_quiet_audit_over_plain", atMost(1.1, "the same for the bytes of OpenBao's audit log")},
+		},
+	},
+	{
+		"The verifier's capacity",
+		"A real verifier (SQLite) requests quotes from simulated pull agents over mTLS, and checks their ECDSA signatures. " +
+			"Each host has attest_programs, with a policy of 7,800 digests and 1 MB, like a Debian server with one kernel. Its IMA log does not grow. " +
+			"There are 20 hosts at the default `quote_interval` of 2 seconds, and 200 at 30 seconds. " +
+			"The CPU time is that of all of the verifier's processes over two minutes, and includes omen-agent's polls.",
+		verifierMetrics,
 	},
 	{
 		"Backups and restores",

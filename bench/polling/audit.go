@@ -23,7 +23,7 @@ func MeasureAuditLog(ctx context.Context, network *testnet.Network, agents int) 
 	)
 	ctx, stopAgents := context.WithCancel(ctx)
 	defer stopAgents()
-	f, err := newFleet(ctx, network, agents, Pull)
+	f, err := newFleet(ctx, network, agents, Pull, rareQuotes)
 	if err != nil {
 		return 0, err
 	}

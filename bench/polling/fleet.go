@@ -29,11 +29,14 @@ quarantine = true
 	pushHostTable = "[host.web%d]\ntpm = %q\npush_agent = true\nattest = \"" + policyName + "\"\n"
 	pullHostTable = "[host.web%d]\ntpm = %q\naddress = %q\nagent = \"web%[1]d.example.test\"\nattest = true\n"
 
-	// verifierDropIn keeps the verifier from timing out agents that never send evidence.
-	verifierDropIn = "[verifier]\nquote_interval = 3600\n"
+	// rareQuotes is a quote_interval that keeps the verifier from timing out agents that never send evidence.
+	rareQuotes = time.Hour
+	// defaultQuoteInterval and defaultPollInterval are the defaults of Keylime and of omen-agent.
+	defaultQuoteInterval = 2 * time.Second
+	defaultPollInterval  = time.Minute
 
 	// tenantDropIn accepts the signatures of the simulated TPMs.
-	tenantDropIn = "[tenant]\naccept_tpm_signing_algs = ['ecdsa']\n"
+	tenantDropIn = "[tenant]\naccept_tpm_signing_algs = ['ecdsa', 'rsassa']\n"
 
 	runtimePolicy = `{"meta": {"version": 1, "generator": 3}, "release": 0, "digests": {}, "excludes": [], "keyrings": {},
 		"ima": {"ignored_keyrings": [], "log_hash_alg": "sha1", "dm_policy": null}, "ima-buf": {}, "verification-keys": ""}`
@@ -49,21 +52,31 @@ type fleet struct {
 	mode             Mode
 	agentCertificate string // PEM; empty in push mode
 	tpms             []*attacker.TPM
+	pullAgents       []*pullAgent
+	quoteInterval    time.Duration
+	mirror           *mirror // nil without attest_programs
 }
 
 // newFleet returns a fleet whose hosts have logged in to OpenBao and registered with Keylime.
-func newFleet(ctx context.Context, w *testnet.Network, agents int, mode Mode) (*fleet, error) {
+func newFleet(ctx context.Context, w *testnet.Network, agents int, mode Mode, quoteInterval time.Duration) (*fleet, error) {
 	operator, err := w.NewOperator(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{network: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents, mode: mode}
-	for _, step := range []func(context.Context) error{f.createTPMs, f.installKeylime, f.apply, f.logIn, f.startPullAgents, f.register} {
-		if err := step(ctx); err != nil {
-			return nil, err
-		}
+	f := &fleet{network: w, spire: w.Host(testnet.Spire), operator: operator, agents: agents, mode: mode, quoteInterval: quoteInterval}
+	if err := runSteps(ctx, f.createTPMs, f.installKeylime, f.apply, f.logIn, f.startPullAgents, f.register); err != nil {
+		return nil, err
 	}
 	return f, f.spire.StoreRuntimePolicy(ctx, policyName, []byte(runtimePolicy))
+}
+
+func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // run runs a command as the operator, and returns its output.
@@ -94,7 +107,8 @@ func (f *fleet) installKeylime(ctx context.Context) error {
 	if err := f.network.InstallStockKeylime(ctx, f.spire, testnet.Verifier, testnet.Registrar, testnet.Tenant); err != nil {
 		return err
 	}
-	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", []byte(verifierDropIn), 0o644); err != nil {
+	verifierDropIn := fmt.Appendf(nil, "[verifier]\nquote_interval = %.0f\n", f.quoteInterval.Seconds())
+	if err := f.spire.WriteFile("/etc/keylime/verifier.conf.d/10-bench.conf", verifierDropIn, 0o644); err != nil {
 		return err
 	}
 	if err := f.spire.WriteFile("/etc/keylime/tenant.conf.d/10-bench.conf", []byte(tenantDropIn), 0o644); err != nil {
@@ -210,7 +224,7 @@ func (f *fleet) checkAttested(ctx context.Context) error {
 	if err := json.Unmarshal([]byte(output), &hosts); err != nil {
 		return fmt.Errorf("omen hosts: %w", err)
 	}
-	if len(hosts) != f.agents+1 {
+	if len(hosts) <= f.agents {
 		return fmt.Errorf("omen hosts lists %d hosts", len(hosts))
 	}
 	for _, h := range hosts {

@@ -44,7 +44,7 @@ const (
 func Measure(ctx context.Context, network *testnet.Network, agents int, mode Mode) (map[string]float64, error) {
 	ctx, stopAgents := context.WithCancel(ctx)
 	defer stopAgents()
-	f, err := newFleet(ctx, network, agents, mode)
+	f, err := newFleet(ctx, network, agents, mode, rareQuotes)
 	if err != nil {
 		return nil, err
 	}

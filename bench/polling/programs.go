@@ -5,12 +5,8 @@ package polling
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	_ "embed"
 	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"strconv"
 	"strings"
@@ -29,8 +25,6 @@ import (
 const (
 	// packagesPerHost gives each policy 4,000 digests, like a Debian server with a cloud kernel.
 	packagesPerHost = 400
-	// quietPolls includes the polls after a restart.
-	quietPolls = 30
 	// concurrentStores is the number of policies that the controller builds at once.
 	concurrentStores = 4
 	// storesPerReconnect is how often timeStores closes its idle connections. A connection stays with the verifier's
@@ -38,41 +32,37 @@ const (
 	storesPerReconnect = 10
 )
 
-//go:embed repository.sh
-var repositoryScript string
-
-// packagedIMALog lists one program of repository.sh.
-func packagedIMALog() string {
-	return fmt.Sprintf("10 00 ima-ng sha256:%x /usr/bin/p1-0\n", sha256.Sum256([]byte("#!p1 1 0")))
-}
-
 // MeasurePrograms returns the metrics of attest_programs. It sets up a fleet of pull agents, as [Measure] does,
 // and updates the policies of a tenth of them, and then of all.
 func MeasurePrograms(ctx context.Context, network *testnet.Network, agents int) (map[string]float64, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	f, err := newFleet(ctx, network, agents, Pull)
+	f, err := newFleet(ctx, network, agents, Pull, rareQuotes)
+	if err != nil {
+		return nil, err
+	}
+	addWithoutHosts, err := f.timePolicyAdds(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := f.attestAll(ctx); err != nil {
 		return nil, err
 	}
-	without, err := f.countQuietRequests(ctx)
+	without, err := f.observeQuietFleet(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, step := range []func(context.Context) error{f.servePackages, f.turnOnPrograms, f.awaitAnswers} {
-		if err := step(ctx); err != nil {
-			return nil, err
-		}
+	if err := runSteps(ctx, f.servePackages, f.turnOnPrograms, f.awaitAnswers); err != nil {
+		return nil, err
 	}
-	with, err := f.countQuietRequests(ctx)
+	with, err := f.observeQuietFleet(ctx)
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(os.Stderr, "bench: requests in %d quiet polls: %d with attest_programs, %d without\n", quietPolls, with, without)
-	metrics := map[string]float64{"programs_quiet_requests_over_plain": float64(with) / float64(without)}
+	metrics := compareQuietFleets("programs", with, without)
+	if metrics["policy_add_cpu_over_no_hosts"], err = f.addOverNoHosts(ctx, addWithoutHosts); err != nil {
+		return nil, err
+	}
 	for i, hosts := range []int{agents / 10, agents} {
 		ratio, err := f.updateOverStore(ctx, hosts, strconv.Itoa(2+i))
 		if err != nil {
@@ -83,48 +73,10 @@ func MeasurePrograms(ctx context.Context, network *testnet.Network, agents int) 
 	return metrics, nil
 }
 
-// countQuietRequests restarts omen-agent, and counts its requests to OpenBao and the verifier.
-func (f *fleet) countQuietRequests(ctx context.Context) (requests int, err error) {
-	c, err := startController(f.spire, pollInterval)
-	if err != nil {
-		return 0, err
-	}
-	var last poll
-	for range quietPolls {
-		if last, err = c.nextPoll(ctx); err != nil {
-			return 0, err
-		}
-	}
-	records, err := c.records("request")
-	if err != nil {
-		return 0, err
-	}
-	for _, r := range records {
-		isCounted := strings.HasSuffix(r.Host, ":8200") || strings.HasSuffix(r.Host, ":8881")
-		if isCounted && !r.Time.After(last.End) {
-			requests++
-		}
-	}
-	return requests, c.process.Stop(time.Minute)
-}
-
-// servePackages gives host spire a package source, and takes the place of the unit that downloads from it.
-func (f *fleet) servePackages(ctx context.Context) error {
-	const dir = "/run/repository"
-	server := httptest.NewServer(http.FileServer(http.Dir(f.spire.RootDir() + dir)))
-	context.AfterFunc(ctx, server.Close)
-	if _, err := f.spire.MustRun(ctx, "sh", "-c", repositoryScript, "repository.sh", dir, server.URL, strconv.Itoa(packagesPerHost)); err != nil {
-		return err
-	}
-	const loop = `while :; do set -- /run/omen-agent-packages/requests/*; [ $# -lt 2 ] || omen-agent fetch-packages; sleep 1; done`
-	_, err := f.spire.Start("/var/log/fetch-packages.log", "sh", "-c", loop)
-	return err
-}
-
 // turnOnPrograms gives all hosts the setting, and sends their lists. It marks their agents as added with
 // their own policies, because this verifier would need an hour to delete an agent.
 func (f *fleet) turnOnPrograms(ctx context.Context) error {
-	if _, err := f.run(ctx, `sed -i 's/^attest = true$/&\nattest_programs = true/' fleet.toml && omen apply --yes`); err != nil {
+	if err := f.applyAttestPrograms(ctx); err != nil {
 		return err
 	}
 	state, err := f.readState(ctx)
@@ -143,6 +95,11 @@ func (f *fleet) turnOnPrograms(ctx context.Context) error {
 	list := listWithVersion("1")
 	list.ConfigFiles = []packagelist.Package{benchPackage(0, "2"), benchPackage(0, "3")}
 	return f.sendLists(ctx, state.Hosts, list)
+}
+
+func (f *fleet) applyAttestPrograms(ctx context.Context) error {
+	_, err := f.run(ctx, `sed -i 's/^attest = true$/&\nattest_programs = true/' fleet.toml && omen apply --yes`)
+	return err
 }
 
 func benchPackage(number int, version string) packagelist.Package {
@@ -217,12 +174,17 @@ func (f *fleet) awaitAnswers(ctx context.Context) error {
 
 func firstUnanswered(hosts []keylimestate.Host) *keylimestate.Host {
 	for _, h := range hosts {
-		answer := h.Programs
-		if answer == nil || answer.Stage != keylimestate.StageChecked || answer.List != h.ListDigest || answer.RefusedCount > 0 {
+		if !isAnswered(h) {
 			return &h
 		}
 	}
 	return nil
+}
+
+// isAnswered reports whether the controller has allowed every package in the host's list.
+func isAnswered(h keylimestate.Host) bool {
+	answer := h.Programs
+	return answer != nil && answer.Stage == keylimestate.StageChecked && answer.List == h.ListDigest && answer.RefusedCount == 0
 }
 
 // updateOverStore lets some hosts name a new version of a package. It returns the time in which the controller
@@ -260,7 +222,7 @@ func (f *fleet) updateOverStore(ctx context.Context, count int, version string) 
 func (f *fleet) timeUpdate(ctx context.Context, count int) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Hour)
 	defer cancel()
-	c, err := startController(f.spire, time.Minute)
+	c, err := startController(f.spire, defaultPollInterval)
 	if err != nil {
 		return 0, err
 	}
@@ -282,15 +244,11 @@ func (f *fleet) timeUpdate(ctx context.Context, count int) (time.Duration, error
 
 // timeStores overwrites the policy of each host with a variant of the first host's policy.
 func (f *fleet) timeStores(ctx context.Context, hosts []keylimestate.Host) (time.Duration, error) {
-	tenant, err := f.spire.KeyPair("tenant")
+	verifier, err := f.verifierClient()
 	if err != nil {
 		return 0, err
 	}
-	leaf, err := f.spire.InstalledCertificate("verifier")
-	if err != nil {
-		return 0, err
-	}
-	session, err := keylimeapi.NewPinnedClient(probe.Address(f.spire.IP, 8881), leaf, &tenant).Open(ctx)
+	session, err := verifier.Open(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -313,4 +271,16 @@ func (f *fleet) timeStores(ctx context.Context, hosts []keylimestate.Host) (time
 	}
 	err = group.Wait()
 	return time.Since(start), err
+}
+
+func (f *fleet) verifierClient() (*keylimeapi.Client, error) {
+	tenant, err := f.spire.KeyPair("tenant")
+	if err != nil {
+		return nil, err
+	}
+	leaf, err := f.spire.InstalledCertificate("verifier")
+	if err != nil {
+		return nil, err
+	}
+	return keylimeapi.NewPinnedClient(probe.Address(f.spire.IP, 8881), leaf, &tenant), nil
 }

@@ -14,13 +14,17 @@ import (
 	"net"
 	"net/http"
 	"os/exec"
+	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/go-tpm/tpm2"
 
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/testutil/attacker"
+	"funlab.casa/omen/internal/testutil/testnet"
 )
 
 const (
@@ -31,6 +35,8 @@ const (
 	// An agent measures its payload key into bindingPCR. No payload is sent, so any text will do.
 	bindingPCR = 16
 	payloadKey = "unused"
+
+	imaPCR = 10
 )
 
 func agentIP(i int) string { return fmt.Sprintf("10.11.%d.%d", i/250, 1+i%250) }
@@ -50,15 +56,16 @@ func (f *fleet) startPullAgents(ctx context.Context) error {
 	}
 	f.agentCertificate = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}))
 	for i, tpm := range f.tpms {
-		digest := sha256.Sum256([]byte(payloadKey))
-		if err := tpm.Extend(tpm2.TPMAlgSHA256, bindingPCR, digest[:]); err != nil {
+		agent, err := newPullAgent(tpm)
+		if err != nil {
 			return err
 		}
+		f.pullAgents = append(f.pullAgents, agent)
 		listener, err := tls.Listen("tcp", net.JoinHostPort(agentIP(i), agentPort), &tls.Config{Certificates: []tls.Certificate{pair}})
 		if err != nil {
 			return err
 		}
-		server := &http.Server{Handler: &pullAgent{tpm: tpm}, ReadHeaderTimeout: time.Minute}
+		server := &http.Server{Handler: agent, ReadHeaderTimeout: time.Minute}
 		go func() { _ = server.Serve(listener) }() // an agent that stops is never attested, which fails the run
 		context.AfterFunc(ctx, func() { _ = server.Close() })
 	}
@@ -67,50 +74,103 @@ func (f *fleet) startPullAgents(ctx context.Context) error {
 
 // A pullAgent responds to requests for its version and for quotes.
 type pullAgent struct {
-	mu  sync.Mutex
-	tpm *attacker.TPM
+	mu     sync.Mutex
+	tpm    *attacker.TPM
+	imaLog []string // lines
+
+	// stallsLog leaves requests for the whole IMA log unanswered. The verifier needs only the new entries.
+	stallsLog       atomic.Bool
+	stalledRequests atomic.Int64
+}
+
+// newPullAgent returns the agent of a host that has run one program of repository.sh.
+func newPullAgent(tpm *attacker.TPM) (*pullAgent, error) {
+	a := &pullAgent{tpm: tpm}
+	digest := sha256.Sum256([]byte(payloadKey))
+	if err := tpm.Extend(tpm2.TPMAlgSHA256, bindingPCR, digest[:]); err != nil {
+		return nil, err
+	}
+	if err := a.measure("boot_aggregate", ""); err != nil {
+		return nil, err
+	}
+	return a, a.measure("/usr/bin/p1-0", "#!p1 1 0")
+}
+
+// measure does what IMA does when the host runs a program.
+func (a *pullAgent) measure(path, content string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	line, extension := testnet.IMAEntry(path, sha256.Sum256([]byte(content)))
+	a.imaLog = append(a.imaLog, line)
+	return a.tpm.Extend(tpm2.TPMAlgSHA256, imaPCR, extension)
 }
 
 // ServeHTTP implements [http.Handler].
 func (a *pullAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	results := map[string]string{"supported_version": "2.1"}
-	if nonce := r.URL.Query().Get("nonce"); nonce != "" {
-		quote, err := a.quote(nonce)
-		if err != nil {
+	query := r.URL.Query()
+	mask, _ := strconv.ParseUint(query.Get("mask"), 0, 32) // only a request for an integrity quote has these two
+	firstEntry, _ := strconv.Atoi(query.Get("ima_ml_entry"))
+	wantsLog := mask&(1<<imaPCR) != 0
+	if wantsLog && firstEntry == 0 && a.stallsLog.Load() {
+		a.stalledRequests.Add(1)
+		<-r.Context().Done()
+		return
+	}
+	results := map[string]any{"supported_version": "2.1"}
+	if nonce := query.Get("nonce"); nonce != "" {
+		var err error
+		if results, err = a.evidence(nonce, wantsLog, firstEntry); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		results = map[string]string{"quote": quote, "pubkey": payloadKey, "hash_alg": "sha256", "enc_alg": "ecc", "sign_alg": "ecdsa"}
 	}
-	if r.URL.Query().Get("mask") == "0x400" { // only the controller asks for this log
-		results["ima_measurement_list"] = packagedIMALog()
+	if query.Get("partial") == "1" {
+		delete(results, "pubkey")
 	}
 	_ = json.NewEncoder(w).Encode(map[string]any{"code": http.StatusOK, "results": results}) // the client notices a failure
 }
 
-// quote returns a quote of bindingPCR in Keylime's format.
-func (a *pullAgent) quote(nonce string) (string, error) {
+// evidence returns a quote and, if it is wanted, the IMA log from the given entry on.
+func (a *pullAgent) evidence(nonce string, wantsLog bool, firstEntry int) (results map[string]any, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	attested := a.tpm.Quote([]byte(nonce), attest.Selection{Bank: "sha256", PCRs: []int{bindingPCR}}).Bytes()
+	results = map[string]any{"pubkey": payloadKey, "hash_alg": "sha256", "enc_alg": "ecc", "sign_alg": "ecdsa", "boottime": 1}
+	pcrs := []int{bindingPCR}
+	if wantsLog {
+		pcrs = []int{imaPCR, bindingPCR}
+		results["ima_measurement_list"] = strings.Join(a.imaLog[firstEntry:], "")
+		results["ima_measurement_list_entry"] = firstEntry
+	}
+	results["quote"], err = a.quote(nonce, pcrs)
+	return results, err
+}
+
+// quote returns a quote of up to eight PCRs in Keylime's format.
+func (a *pullAgent) quote(nonce string, pcrs []int) (string, error) {
+	selection := attest.Selection{Bank: "sha256", PCRs: pcrs}
+	attested := a.tpm.Quote([]byte(nonce), selection).Bytes()
 	signature, err := a.tpm.AK.Sign(attested)
 	if err != nil {
 		return "", err
 	}
-	// The memory layout in which tpm2_quote writes one PCR.
-	pcrs, err := binary.Append(nil, binary.LittleEndian, struct {
+	// The memory layout in which tpm2_quote writes PCRs.
+	layout := struct {
 		Selections     uint32
 		Bank           tpm2.TPMAlgID
-		Mask           [4]byte // length, and one bit per PCR
+		MaskSize       uint8
+		Mask           [3]byte
 		_              [2 + 15*8]byte
 		Lists, Digests uint32
-		Size           uint16
-		Value          [sha256.Size]byte
-		_              [32 + 7*66]byte
-	}{
-		Selections: 1, Bank: tpm2.TPMAlgSHA256, Mask: [4]byte{3, 0, 0, 1}, Lists: 1, Digests: 1,
-		Size: sha256.Size, Value: [sha256.Size]byte(a.tpm.PCR(tpm2.TPMAlgSHA256, bindingPCR)),
-	})
+		Values         [8]struct {
+			Size  uint16
+			Value [64]byte
+		}
+	}{Selections: 1, Bank: tpm2.TPMAlgSHA256, MaskSize: 3, Mask: selection.Bitmap(), Lists: 1, Digests: uint32(len(pcrs))}
+	for i, pcr := range pcrs {
+		layout.Values[i].Size = sha256.Size
+		copy(layout.Values[i].Value[:], a.tpm.PCR(tpm2.TPMAlgSHA256, pcr))
+	}
+	values, err := binary.Append(nil, binary.LittleEndian, layout)
 	encode := base64.StdEncoding.EncodeToString
-	return "r" + encode(attested) + ":" + encode(signature) + ":" + encode(pcrs), err
+	return "r" + encode(attested) + ":" + encode(signature) + ":" + encode(values), err
 }

@@ -34,6 +34,7 @@ type Systemd struct {
 	calls       []string
 	lastJob     uint32
 	subscribers map[net.Conn]bool
+	starters    map[string]func() // keyed by name
 }
 
 // Start mounts an empty /run, and serves the API there until the test ends. The test must have
@@ -57,8 +58,12 @@ func Start(t *testing.T) *Systemd {
 	}
 	t.Cleanup(func() { _ = listener.Close() })
 	t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path="+socket)
+	return Serve(listener)
+}
 
-	s := &Systemd{units: map[string]Properties{}, subscribers: map[net.Conn]bool{}}
+// Serve serves the API until the listener is closed.
+func Serve(listener net.Listener) *Systemd {
+	s := &Systemd{units: map[string]Properties{}, subscribers: map[net.Conn]bool{}, starters: map[string]func(){}}
 	go func() {
 		for {
 			conn, err := listener.Accept()
@@ -78,6 +83,13 @@ func (s *Systemd) SetUnit(name string, properties Properties) {
 	unit := Properties{"LoadState": "loaded"}
 	maps.Copy(unit, properties)
 	s.units[dbus.PathBusEscape(name)] = unit
+}
+
+// OnStart makes each request to start the unit call start, which must not block.
+func (s *Systemd) OnStart(name string, start func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.starters[name] = start
 }
 
 // Fail makes every call of one method fail, such as "RestartUnit". The method "GetAll" reads the
@@ -172,6 +184,12 @@ func (s *Systemd) call(conn net.Conn, request *godbus.Message) ([]any, error) {
 		return []any{true, []dbus.EnableUnitFileChange{}}, nil
 	case "DisableUnitFiles":
 		return []any{[]dbus.DisableUnitFileChange{}}, nil
+	case "StartUnit":
+		name := fmt.Sprint(request.Body[0])
+		if start := s.starters[name]; start != nil {
+			start()
+			return []any{s.finishJob(name)}, nil
+		}
 	case "StopUnit", "RestartUnit", "ReloadUnit":
 		return []any{s.finishJob(fmt.Sprint(request.Body[0]))}, nil
 	}

@@ -34,18 +34,24 @@ func (a *KeylimeAgent) resetIMA() error {
 // extends PCR 10. The file need not exist; its digest is derived from the path.
 func (a *KeylimeAgent) Measure(path string) error {
 	digest := sha256.Sum256([]byte("the content of " + path))
+	line, extension := IMAEntry(path, digest)
+	if err := a.appendIMA(line); err != nil {
+		return err
+	}
+	a.digests[path] = []string{fmt.Sprintf("%x", digest)}
+	return a.Host.TPM.Extend(imaPCR, tpm2.TPMAlgSHA256, extension)
+}
+
+// IMAEntry returns the line that IMA logs for a file, and the value with which it extends the SHA-256 bank of PCR 10.
+func IMAEntry(path string, digest [sha256.Size]byte) (line string, extension []byte) {
 	var template []byte
 	for _, field := range []string{"sha256:\x00" + string(digest[:]), path + "\x00"} {
 		template = binary.LittleEndian.AppendUint32(template, uint32(len(field)))
 		template = append(template, field...)
 	}
 	templateHash := sha1.Sum(template) //nolint:gosec // see the import
-	if err := a.appendIMA(fmt.Sprintf("%d %x ima-ng sha256:%x %s\n", imaPCR, templateHash, digest, path)); err != nil {
-		return err
-	}
-	a.digests[path] = []string{fmt.Sprintf("%x", digest)}
 	pcrDigest := sha256.Sum256(template)
-	return a.Host.TPM.Extend(imaPCR, tpm2.TPMAlgSHA256, pcrDigest[:])
+	return fmt.Sprintf("%d %x ima-ng sha256:%x %s\n", imaPCR, templateHash, digest, path), pcrDigest[:]
 }
 
 func (a *KeylimeAgent) appendIMA(line string) error {
