@@ -52,7 +52,11 @@ func TestDocumentedCommandsAndFlagsExist(t *testing.T) {
 	}
 	helpTexts := map[string]string{}
 	for _, page := range manualPages(t) {
-		for _, line := range commandLines(readFile(t, page)) {
+		text := readFile(t, page)
+		if page == "docs/reference/older-builds.md" {
+			text = strings.Replace(text, findSection(t, text, "### Removed names"), "", 1)
+		}
+		for _, line := range commandLines(text) {
 			for _, match := range commandPattern.FindAllStringSubmatch(line, -1) {
 				command := match[1] + " " + match[2]
 				if helpTexts[command] == "" {
