@@ -63,7 +63,7 @@ func detachSets(inv *invocation) error {
 		return err
 	}
 	termsafe.Fprintf(inv.stdout, "omen-agent: the certificates and keys stay in place, but they will no longer be renewed.\n"+
-		"omen-agent: to restore the original files, reinstall the package, and see \"Uninstall omen-agent from a host\" in the manual (install.md).\n")
+		"omen-agent: to restore the original files, reinstall the package, and see \"Uninstall omen-agent from a host\" in the manual (uninstall.md).\n")
 	errs := []error{err}
 	for _, set := range sets {
 		installer := &install.Installer{Set: set, Log: inv.log}

@@ -90,7 +90,7 @@ var ruleHints = map[attest.Rule]string{
 		" To see the reason, an operator can run \"omen host <host>\" or: bao read auth/tpm/verdict/<host>",
 	attest.RuleEventLogNeeded: "OpenBao keeps requesting the event log. See OpenBao's log for the reason",
 	attest.RuleClone: "the TPM's counters went backwards, as if two machines used the same TPM ID. A repaired motherboard can also cause that. " +
-		`See "Revert a VM snapshot, clone a VM or clear a TPM" in the manual (hosts.md)`,
+		`See "Revert a VM snapshot or clear a TPM" in the manual (hosts.md)`,
 	attest.RuleKey: "the role requires keys that stay inside the TPM (require_resident). Set key = \"tpm\" for every certificate of this host." +
 		" The services must support such keys: \"omen-agent status --output json\" lists those that do not under cannot_use_tpm_keys",
 	attest.RuleRole:     "check role in agent.toml. The role does not exist, or the host's record in OpenBao does not list it in roles",

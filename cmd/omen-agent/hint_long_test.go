@@ -83,7 +83,7 @@ func TestHintCommandsFixRejectedLogin(t *testing.T) {
 	web.TPM.Reset()
 	web.Login()
 	web.TPM.Clear()
-	extractFromHint(web, attest.RuleClone, `See "Revert a VM snapshot, clone a VM or clear a TPM"`)
+	extractFromHint(web, attest.RuleClone, `See "Revert a VM snapshot or clear a TPM"`)
 	f.Write(fleettest.AuthPath+"/host/web/accept-reset", nil)
 
 	must.OK(t, os.WriteFile("FILE", fmt.Append(nil, f.Read(fleettest.AuthPath + "/config")["virtual_roots"]), 0o600))

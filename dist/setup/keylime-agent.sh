@@ -4,7 +4,7 @@
 # This file exports the image. omen reaches the hosts and Keylime, in internal/operator/keylimeimage.
 
 keylime_agent_prepare() {
-	by_hand="See \"Install the image on a host\" in $docs/install.md"
+	by_hand="See \"Install the image on a host\" in $docs/reference/keylime-images.md"
 	tag=$agent_tag
 }
 
@@ -71,7 +71,7 @@ export_image() {
 }
 
 keylime_agent_run() {
-	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Export the image\" in $docs/install.md"
+	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Export the image\" in $docs/reference/keylime-images.md"
 	echo "Checking the hosts."
 	outcome=0
 	run_step check-hosts "$@" || outcome=$?

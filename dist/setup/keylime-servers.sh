@@ -15,7 +15,7 @@ first_start=$keylime_state/first-start
 update=$keylime_state/update
 
 keylime_servers_prepare() {
-	by_hand="See \"Start Keylime's servers in containers\" in $docs/install.md, \"Check a running site\" in $docs/migrate.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
+	by_hand="See \"Start Keylime's servers in containers\" in $docs/reference/keylime-images.md, \"Check a running site\" in $docs/reference/migrate-containers.md, or \"Upgrade the servers' images\" in $docs/upgrade.md"
 	tag=$servers_tag
 }
 
@@ -79,9 +79,9 @@ check_server() {
 
 check_keylime_machine() {
 	[ "$(dpkg --print-architecture)" = amd64 ] || die "Keylime's images exist only for amd64" "see \"Install Keylime from source\" in $docs/install.md"
-	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Use Docker Compose\" in $docs/install.md"
+	command -v podman >/dev/null || die "Podman is not installed" "install the package podman, or see \"Use Docker Compose\" in $docs/reference/keylime-images.md"
 	[ -e /usr/lib/systemd/system-generators/podman-system-generator ] ||
-		die "this Podman is older than 4.4, and has no Quadlet" "use Debian 13 or Ubuntu 24.04, or see \"Use Docker Compose\" in $docs/install.md"
+		die "this Podman is older than 4.4, and has no Quadlet" "use Debian 13 or Ubuntu 24.04, or see \"Use Docker Compose\" in $docs/reference/keylime-images.md"
 	check_server keylime_verifier
 	check_server keylime_registrar
 	check_file "$tenant"

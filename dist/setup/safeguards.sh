@@ -201,7 +201,7 @@ enable_audit_log() {
 		await 30 is_auditing || die "OpenBao has not started its audit log" "for OpenBao's log, run: journalctl -u openbao.service"
 	elif is_cluster; then
 		# A node that lacks the device's directory stops serving.
-		echo "OpenBao has no audit log yet. See \"Turn on a cluster's audit log\" in $docs/production.md"
+		echo "OpenBao has no audit log yet. See \"Turn on a cluster's audit log\" in $docs/reference/openbao.md"
 	else
 		add_audit_device
 	fi

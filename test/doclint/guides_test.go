@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,7 +14,10 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 )
 
-var sectionLinkPattern = regexp.MustCompile(`docs/[a-z-]+\.md#[\w-]+$`)
+var sectionLinkPattern = regexp.MustCompile(`docs/[a-z/-]+\.md#[\w-]+$`)
+
+// referenceProcedures are the reference pages that consist of procedures, like the guides.
+var referenceProcedures = []string{"keylime-images.md", "migrate-containers.md", "migrate-script.md", "openbao.md"}
 
 // commandBlocks returns the positions of the command blocks in a page or a section.
 func commandBlocks(t *testing.T, link string) (positions []string) {
@@ -45,7 +49,7 @@ func TestGuideCommandsHaveTests(t *testing.T) {
 		}
 	}
 	for _, page := range manualPages(t) {
-		if filepath.Dir(page) != "docs" {
+		if filepath.Dir(page) != "docs" && !slices.Contains(referenceProcedures, filepath.Base(page)) {
 			continue
 		}
 		for _, position := range commandBlocks(t, page) {

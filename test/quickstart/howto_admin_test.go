@@ -117,7 +117,7 @@ func (f *operatedFleet) checkOpenBaoAddressPage(t *testing.T) {
 	for _, h := range hosts {
 		h.mustRun("echo " + hostAddress("bao") + " openbao.example.test >>/etc/hosts")
 	}
-	f.runHowTo(t, "docs/production.md#change-openbaos-name-or-address", nil)
+	f.runHowTo(t, "docs/reference/openbao.md#change-openbaos-name-or-address", nil)
 
 	// The last step deletes the old name, and changes the address in the reader's shell.
 	for _, h := range hosts {
@@ -143,18 +143,19 @@ func (f *operatedFleet) checkOpenBaoCertificatePage(t *testing.T) {
 	// The page requires new certificates from the reader's CAs.
 	f.bao.mustRun(listenerCertificateFuncs + "new_ca new && issue new new && issue new renewed")
 
-	f.runHowTo(t, "docs/production.md#move-to-another-ca", nil, "1. Distribute the new CA", "2. Check that everything is ready")
+	f.runHowTo(t, "docs/reference/openbao.md#move-the-listener-to-another-ca", nil, "1. Distribute the new CA", "2. Check that everything is ready")
 	f.bao.mustRun("echo export BAO_CACERT=/etc/openbao-ca.pem >>.profile")
 	f.run(t, page{path: "docs/production.md#renew-it-with-the-same-ca", values: map[string]string{"renewed": "new"}})
-	f.runHowTo(t, "docs/production.md#4-withdraw-the-old-ca", nil)
+	f.runHowTo(t, "docs/reference/openbao.md#4-withdraw-the-old-ca", nil)
 	f.bao.mustRun("ssh web3 cat /etc/omen-agent/joined/openbao-ca.pem | cmp - new-ca.pem")
 	f.web3.mustRun("omen-agent renew")
 
-	f.runHowTo(t, "docs/production.md#renew-or-replace-openbaos-tls-certificate", map[string]func(*pageRun){"listenerSwitched": func(*pageRun) {
+	f.runHowTo(t, "docs/production.md#renew-it-with-the-same-ca", nil)
+	f.runHowTo(t, "docs/reference/openbao.md#if-openbao-already-uses-another-ca", map[string]func(*pageRun){"listenerSwitched": func(*pageRun) {
 		f.web3.mustRun("omen-agent renew")
 		f.bao.mustRun(listenerCertificateFuncs + "new_ca other && issue other /opt/openbao/tls/tls && systemctl reload openbao.service")
 		f.web3.waitForMessage("omen-agent login", "unknown-ca")
-	}}, "Renew it with the same CA", "If OpenBao already uses another CA")
+	}})
 	f.renewAll()
 }
 

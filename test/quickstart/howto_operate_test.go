@@ -13,6 +13,7 @@ import (
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/nspawn"
 	"funlab.casa/omen/internal/testutil/releases"
+	"funlab.casa/omen/internal/util/termsafe"
 )
 
 // An operatedFleet is the fleet of docs/getting-started.md, together with the credentials that its
@@ -136,7 +137,9 @@ func (f *operatedFleet) checkMonitoringPage(t *testing.T) {
 	}
 	f.bao.writeProgram("/usr/sbin/sendmail", recordingSendmail)
 
-	f.run(t, page{path: "docs/monitoring.md#set-up-monitoring-and-alerts", values: map[string]string{"HEARTBEAT_URL": serveMonitor(f.web3)}})
+	f.bao.mustRun("omen-setup protect --alert ops@example.test")
+	f.bao.mustRun("echo " + termsafe.Quote(serveMonitor(f.web3)) + " | omen-setup protect --heartbeat -")
+	f.run(t, page{path: "docs/monitoring.md#set-up-monitoring-and-alerts"})
 	f.web3.runAndMatch("0", "cat "+monitorLog, urlToken)
 	f.web3.runAndMatch("0", "cat /var/tmp/mail", "^-s omen: web3 root$", "^warning test")
 	f.web3.waitForMessage("cat /var/lib/prometheus/node-exporter/omen-agent.prom", "omen_certificate_not_after_timestamp_seconds")
@@ -215,7 +218,7 @@ func (f *operatedFleet) checkUninstallPage(t *testing.T) {
 	f.bao.mustRun(`printf '[host.web3.tls-client]\nnames = ["app.example.test"]\nfiles.directory = "/etc/app"\n' >>fleet.toml && omen apply --yes web3`)
 	f.removePackageFirst(t)
 
-	f.runHowTo(t, "docs/install.md#uninstall-omen", nil)
+	f.runHowTo(t, "docs/uninstall.md#uninstall-omen", nil)
 	if restored := f.web3.mustRun("cat " + siteKey); restored != original {
 		t.Error("the site's key is not restored")
 	}

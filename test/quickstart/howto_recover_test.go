@@ -122,7 +122,7 @@ func (f *operatedFleet) checkManageHostsPage(t *testing.T) {
 			f.web4.waitForMessage("omen-agent login", "clone")
 		},
 	}, "Revoke a compromised or stolen host", "Replace the motherboard or TPM", "Reinstall the operating system",
-		"Revert a VM snapshot, clone a VM or clear a TPM", "Rename a host", "Remove a host", "Unban a TPM")
+		"Revert a VM snapshot or clear a TPM", "Rename a host", "Remove a host", "Unban a TPM")
 	f.wantIssuedByCurrentRoot(t, "web3", "web5.example.test")
 	if output := f.bao.mustRun("omen hosts && omen unban"); strings.Contains(output, "web4") {
 		t.Errorf("web4 is still enrolled or banned:\n%s", output)

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	exportImageGuide  = "docs/install.md#export-the-image"
-	installImageGuide = "docs/install.md#install-the-image-on-a-host"
-	allowImageGuide   = "docs/install.md#add-the-image-to-a-runtime-policy"
+	exportImageGuide  = "docs/reference/keylime-images.md#export-the-image"
+	installImageGuide = "docs/reference/keylime-images.md#install-the-image-on-a-host"
+	allowImageGuide   = "docs/reference/keylime-images.md#add-the-image-to-a-runtime-policy"
 )
 
 // TestKeylimeAgentFromImageOnNewHost starts from two hosts without Keylime or a compiler. The node has no
@@ -23,7 +23,7 @@ func TestKeylimeAgentFromImageOnNewHost(t *testing.T) {
 	s.addNodeWithoutKeylime("debian-web.tar")
 	s.node.WriteFile("/etc/keylime/agent.conf.d/10-ima.conf", imaListConfig+"enable_revocation_notifications = true\n")
 	s.publishAgentImage("v0.2.9")
-	s.startNewDeployment("docs/install.md#use-podman")
+	s.startNewDeployment("docs/reference/keylime-images.md#use-podman")
 	s.follow(exportImageGuide)
 	s.follow(installImageGuide)
 	s.node.expect(3, "systemctl is-active keylime_agent.service")
@@ -48,11 +48,11 @@ func TestKeylimeAgentFromImageOnNewHost(t *testing.T) {
 // TestKeylimeAgentMovesOutOfContainer starts from a Keylime agent that runs as its image's label suggests,
 // with its UUID in a variable, and its CA in /etc/keylime.
 func TestKeylimeAgentMovesOutOfContainer(t *testing.T) {
-	const moveGuide = "docs/migrate.md#move-a-keylime-agent-out-of-its-container"
+	const moveGuide = "docs/reference/migrate-containers.md#move-a-keylime-agent-out-of-its-container"
 	s := newContainerServer(t, "podman")
 	s.addNodeWithoutKeylime("debian-containers.tar")
 	s.publishAgentImage("v0.2.9")
-	s.startNewDeployment("docs/install.md#use-podman")
+	s.startNewDeployment("docs/reference/keylime-images.md#use-podman")
 	s.attestAgentInContainer()
 	attestationKey := s.registeredAttestationKey()
 
@@ -80,7 +80,7 @@ func TestKeylimeAgentMovesOutOfContainer(t *testing.T) {
 
 	s.follow(migrationGuide, "Describe your hosts")
 	s.mustRun(`sed -i 's/^attest .*/attest = "base"/' fleet.toml`)
-	s.follow("docs/migrate.md#hand-the-servers-to-omen")
+	s.follow("docs/reference/migrate-containers.md#hand-the-servers-to-omen")
 	s.node.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
 	s.values["var/lib/keylime/cv_ca/cacert.crt"] = "etc/keylime/cacert.crt" // as the page says for another trusted_client_ca
 	s.follow(migrationGuide, "Start from Keylime's generated CA")

@@ -76,7 +76,7 @@ func TestKeylimeUnderComposeIsTakenOver(t *testing.T) {
 // TestKeylimeUnderComposeStartsNew follows the containers page for a new project.
 func TestKeylimeUnderComposeStartsNew(t *testing.T) {
 	s := newContainerSite(t, "docker")
-	s.startNewDeployment("docs/install.md#use-docker-compose")
+	s.startNewDeployment("docs/reference/keylime-images.md#use-docker-compose")
 	s.attestNewSite()
 }
 
@@ -99,14 +99,14 @@ func (s *containerSite) startComposeSite() {
 
 // switchComposeSite follows the containers page. Its first attempt skips the copy of the configuration.
 func (s *containerSite) switchComposeSite() {
-	const switchGuide = "docs/migrate.md#switch-to-the-compose-units"
+	const switchGuide = "docs/reference/migrate-containers.md#switch-to-the-compose-units"
 	s.mustRun("find " + composeProject + " -type f -exec sha256sum {} + >site.sha256")
 	if !dataMountPattern.MatchString(s.runChecks(composeProject)) {
 		s.t.Fatal("the first check does not show the site's volume")
 	}
 	s.installOmen()
 	s.follow(prepareSiteGuide, "Copy Omen's files")
-	s.follow("docs/migrate.md#adapt-the-compose-files")
+	s.follow("docs/reference/migrate-containers.md#adapt-the-compose-files")
 	s.pasteWithoutConfiguration(switchGuide)
 	before := s.serverProcesses()
 	s.expect(1, "systemctl start "+serverUnits, "Assertion failed")
@@ -120,7 +120,7 @@ func (s *containerSite) switchComposeSite() {
 	s.mustRun("cd /var/lib/keylime-servers && grep -q /usr/bin/true cv_data.sqlite && grep -q " + s.uuid + " reg_data.sqlite && test -s cv_ca/cacert.crt")
 	s.follow(switchGuide)
 	s.follow(checkGuide)
-	s.follow("docs/migrate.md#return-to-your-own-compose-setup")
+	s.follow("docs/reference/migrate-containers.md#return-to-your-own-compose-setup")
 	s.follow(checkGuide)
 	s.follow(switchGuide)
 	s.expect(0, "sha256sum --check --quiet site.sha256")

@@ -116,7 +116,7 @@ func (h *debianHost) startEngine(engine string) {
 
 func (s *containerSite) installOmen() {
 	s.t.Helper()
-	s.follow("docs/install.md#install-omen-on-the-containers-host")
+	s.follow("docs/reference/keylime-images.md#install-omen-on-the-containers-host")
 	s.pollFaster()
 }
 

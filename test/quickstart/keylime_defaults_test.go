@@ -22,7 +22,7 @@ func TestDefaultsConfinePullAgent(t *testing.T) {
 	e.sendPayload(n, uuid)
 	n.expect(1, payloadUser)
 
-	e.runPage(n, page{path: "docs/keylime.md#turn-on-payload-scripts"})
+	e.runPage(n, page{path: "docs/reference/keylime.md#turn-on-payload-scripts"})
 	e.sendPayload(n, uuid)
 	n.expect(0, payloadUser, `uid=\d+\(keylime\)`)
 

@@ -78,10 +78,10 @@ func (h *debianHost) actingAs(name string) *debianHost {
 
 func (e *keylimeEnv) exportPolicies(h *debianHost) {
 	e.t.Helper()
-	runPage(e.t, e.tools.Module, page{path: "docs/keylime.md#export-the-policies"}, h.actingAs("keylime"))
+	runPage(e.t, e.tools.Module, page{path: "docs/reference/runtime-policies.md#export-the-policies"}, h.actingAs("keylime"))
 }
 
 func (e *keylimeEnv) importPolicies(h *debianHost) {
 	e.t.Helper()
-	runPage(e.t, e.tools.Module, page{path: "docs/keylime.md#import-the-policies"}, h.actingAs("keylime"))
+	runPage(e.t, e.tools.Module, page{path: "docs/reference/runtime-policies.md#import-the-policies"}, h.actingAs("keylime"))
 }

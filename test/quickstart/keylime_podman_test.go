@@ -74,7 +74,7 @@ func (s *containerSite) startQuadletSite() {
 
 // switchQuadletSite follows the containers page. Its first attempt skips the copy of the configuration.
 func (s *containerSite) switchQuadletSite() {
-	const switchGuide = "docs/migrate.md#switch-to-the-quadlet-files"
+	const switchGuide = "docs/reference/migrate-containers.md#switch-to-the-quadlet-files"
 	s.mustRun("find /etc/keylime -type f -exec sha256sum {} + >site.sha256 && (cd /etc/containers/systemd && sha256sum *.container) >quadlet.sha256")
 	if dataMountPattern.MatchString(s.runChecks("/root")) {
 		s.t.Fatal("the first check does not reveal that the databases are in no volume")
@@ -82,7 +82,7 @@ func (s *containerSite) switchQuadletSite() {
 	s.installOmen()
 	s.values["DATA"] = "/var/lib/keylime-servers"
 	s.follow(prepareSiteGuide, "Copy Omen's files", "Save data that is in no volume")
-	s.follow("docs/migrate.md#adapt-the-podman-files")
+	s.follow("docs/reference/migrate-containers.md#adapt-the-podman-files")
 	// The page leaves this edit to the reader.
 	s.mustRun(`cd omen-keylime/podman && for file in *.container; do sed -i "/^\[Container\]/a $(grep ^Environment= /etc/containers/systemd/$file)" $file; done`)
 	s.pasteWithoutConfiguration(switchGuide)
@@ -94,7 +94,7 @@ func (s *containerSite) switchQuadletSite() {
 
 	// The page leaves this edit to the reader too.
 	s.mustRun(`sed -i '/^\[Container\]/a Volume=/var/lib/keylime-servers:/var/lib/keylime' omen-keylime/podman/old/*`)
-	s.follow("docs/migrate.md#return-to-your-own-podman-setup")
+	s.follow("docs/reference/migrate-containers.md#return-to-your-own-podman-setup")
 	s.follow(checkGuide)
 	s.follow(switchGuide)
 }
@@ -103,7 +103,7 @@ func (s *containerSite) switchQuadletSite() {
 func TestKeylimeUnderPodmanStartsNew(t *testing.T) {
 	const quadletFile = " /etc/containers/systemd/keylime_verifier.container"
 	s := newContainerSite(t, "podman")
-	s.startNewDeployment("docs/install.md#use-podman")
+	s.startNewDeployment("docs/reference/keylime-images.md#use-podman")
 	s.attestNewSite()
 	s.follow("docs/keylime-containers.md#run-keylimes-commands")
 	s.expect(0, "omen runtime-policy create base omen-agent_*_amd64.deb", `Created runtime policy "base"`)

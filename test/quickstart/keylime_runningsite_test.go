@@ -16,7 +16,7 @@ import (
 
 // This file has the steps that the running Compose site and the running Quadlet site share.
 
-const prepareSiteGuide = "docs/migrate.md#prepare-a-running-site"
+const prepareSiteGuide = "docs/reference/migrate-containers.md#prepare-a-running-site"
 
 // attestWithoutOmen attests the node with the stored runtime policy "base". tenant is the site's own
 // command for keylime_tenant, which sees the policy as /policy.json. dataDir holds the directory cv_ca.
@@ -51,7 +51,7 @@ func (s *containerSite) runChecks(dir string) string {
 	before := s.serverProcesses()
 	placeholders := strings.NewReplacer("CONTAINER", s.values["VERIFIER"], "docker", s.engine)
 	var outputs []string
-	for _, row := range checkCommandPattern.FindAllStringSubmatch(s.readPage("docs/migrate.md#check-a-running-site"), -1) {
+	for _, row := range checkCommandPattern.FindAllStringSubmatch(s.readPage("docs/reference/migrate-containers.md#check-a-running-site"), -1) {
 		if strings.Contains(row[0], "With Docker") && s.engine != "docker" {
 			continue
 		}
@@ -103,7 +103,7 @@ func (s *containerSite) prepareMigration(dir string) {
 
 	s.follow(migrationGuide, "Describe your hosts", "Choose the value of attest")
 	s.mustRun(`sed -i 's/^attest .*/attest = "base"/; /^tenant/a auto_quarantine = true' fleet.toml`)
-	s.follow("docs/migrate.md#hand-the-servers-to-omen")
+	s.follow("docs/reference/migrate-containers.md#hand-the-servers-to-omen")
 	s.waitForAttestations(s.uuid) // the verifier loads a changed policy after one quote
 	s.node.mustRun("dpkg --install packages/omen-agent_*_amd64.deb")
 	s.node.measureInstalled("/usr/bin/omen-agent")

@@ -63,7 +63,7 @@ func (s *scriptSite) migrate() {
 }
 
 const (
-	scriptGuide  = "docs/migrate.md#migrate-from-a-renewal-script-with-a-token"
+	scriptGuide  = "docs/reference/migrate-script.md#migrate-from-a-renewal-script-with-a-token"
 	checkSection = "3. Enrol the hosts and check"
 )
 

@@ -165,7 +165,7 @@ func (s *separateSite) undoSetupAndStartAgain() {
 	s.servers.mustRun("systemctl stop " + serverUnits)
 	s.expect(0, "omen apply --yes --prune")
 	s.servers.expect(0, "! ls /etc/keylime/certs/verifier.key")
-	s.follow("docs/reference/omen-setup.md#undo-the-setup")
+	s.follow("docs/uninstall.md#undo-omen-setup")
 	s.mustRun("userdel openbao") // the stand-in for OpenBao's package cannot be installed twice
 	s.expect(0, "dpkg --install openbao_*.deb && omen-setup openbao bao.example.test", "^Unseal Key 1")
 	s.servers.expect(0, "omen-setup keylime-servers", "are running")

@@ -158,7 +158,7 @@ const (
 
 // setUpByHand replaces omen-setup with the guide's steps for other systems.
 func (g *openbaoGuide) setUpByHand() {
-	g.commands = slices.Replace(g.commands, 1, 3, guideCommands(g.host.t, g.tools.Module, "docs/getting-started.md#set-up-openbao-by-hand")...)
+	g.commands = slices.Replace(g.commands, 1, 3, guideCommands(g.host.t, g.tools.Module, "docs/reference/openbao.md#set-up-openbao-by-hand")...)
 }
 
 func TestOpenBaoByHand(t *testing.T) {

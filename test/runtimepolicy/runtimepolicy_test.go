@@ -81,7 +81,7 @@ func TestPolicyKeepsEveryVersion(t *testing.T) {
 	const logging = "/etc/keylime/logging.conf.d/60-log.conf"
 	must.OK(t, host.WriteFile(logging, []byte("[handler_consoleHandler]\nclass = FileHandler\nargs = ('/run/marker',)\n"), 0o644))
 	additions := guideCommands(t, "docs/keylime.md#allow-your-own-files", "docs/keylime.md#allow-a-local-package",
-		"docs/keylime.md#exclude-generated-programs", "docs/keylime.md#allow-signed-files")
+		"docs/keylime.md#exclude-generated-programs", "docs/reference/runtime-policies.md#allow-signed-files")
 	expect(0, strings.ReplaceAll(additions, "node1", "base"), `"/usr/local/bin/after-renewal"`, "added 1 digest, 4 in total", "Added the exclusion /root/", "Added 1 signing key")
 	expect(0, "test ! -e marker; keylime-policy --help; rm marker "+logging)
 	expect(0, updateScript+"omen runtime-policy add base updates/tool.deb", "added 1 digest, 5 in total")

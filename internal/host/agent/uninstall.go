@@ -197,7 +197,7 @@ func (a *Agent) Forget(ctx context.Context) (*ForgetResult, error) {
 }
 
 func (a *Agent) checkUninstalled(s certSet) error {
-	const hint = `"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in the manual (install.md)`
+	const hint = `"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in the manual (uninstall.md)`
 	state := s.readState()
 	switch {
 	case state.Err == nil:

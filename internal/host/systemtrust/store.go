@@ -178,7 +178,7 @@ func (s *Store) CheckEmpty() error {
 		return err
 	}
 	if len(s.installedRoots())+len(rec.Changed) > 0 {
-		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in the manual (install.md)`, "the system trust store still has roots that omen-agent added")
+		return errhint.Errorf(`"omen-agent forget" is the last step of leaving Omen. See "Uninstall omen-agent from a host" in the manual (uninstall.md)`, "the system trust store still has roots that omen-agent added")
 	}
 	return nil
 }

@@ -81,7 +81,7 @@ func (c *checker) explainSharedLoginKey(h *host, owner string) {
 }
 
 const (
-	cloneSection  = `see "Golden images, clones and snapshots" in /usr/share/doc/omen/docs/tpms.md.`
+	cloneSection  = `see "Golden images and clones" in /usr/share/doc/omen/docs/tpms.md.`
 	repairSection = `see "Repair a lost login key" in /usr/share/doc/omen/docs/hosts.md.`
 )
 

@@ -74,7 +74,7 @@ func (i *Installer) Plan(ctx context.Context, hosts []*fleet.Host) (changes []Ch
 			return nil, nil, fmt.Errorf("cannot run commands on %s: %w", h.Name, err)
 		}
 		if err := checkHost(found); err != nil {
-			return nil, nil, errhint.Errorf(`omen-setup is only for Debian and Ubuntu hosts without another Keylime agent. See "Install the image on a host" in /usr/share/doc/omen/docs/install.md`, "%s: %w", h.Name, err)
+			return nil, nil, errhint.Errorf(`omen-setup is only for Debian and Ubuntu hosts without another Keylime agent. See "Install the image on a host" in /usr/share/doc/omen/docs/reference/keylime-images.md`, "%s: %w", h.Name, err)
 		}
 		mayLackAdditions := i.MayUpdate && h.AttestPrograms && !i.SkipPolicy
 		if i.keeps(found) && !mayLackAdditions {
@@ -185,7 +185,7 @@ func (i *Installer) allowImage(ctx context.Context, c Change, image Image) error
 		i.report(c, "checking the image against "+policy.String())
 		onAdd := func() { i.report(c, "added the image to "+policy.String()) }
 		if err := i.Verifier.Allow(ctx, policy, image.Dir, onAdd); err != nil {
-			return errhint.Errorf(`if you have allowed the image yourself, add --skip-policy. See "Add the image to a runtime policy" in /usr/share/doc/omen/docs/install.md`,
+			return errhint.Errorf(`if you have allowed the image yourself, add --skip-policy. See "Add the image to a runtime policy" in /usr/share/doc/omen/docs/reference/keylime-images.md`,
 				"the image was not installed, because omen cannot allow it in %s: %w", policy, err)
 		}
 	}

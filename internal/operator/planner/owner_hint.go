@@ -15,7 +15,7 @@ func SharedTPMHint(file *fleet.Fleet, owner string) string {
 	if !listsHost(file, owner) {
 		return unlistedOwnerHint(file, owner)
 	}
-	return `check tpm, ssh and address of both hosts in the fleet file. A cloned virtual machine needs its own TPM: see "Golden images, clones and snapshots" in /usr/share/doc/omen/docs/tpms.md`
+	return `check tpm, ssh and address of both hosts in the fleet file. A cloned virtual machine needs its own TPM: see "Golden images and clones" in /usr/share/doc/omen/docs/tpms.md`
 }
 
 // sharedNameHint returns the hint for a name that the host owner has through a role that the plan cannot change.

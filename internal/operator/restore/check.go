@@ -136,6 +136,6 @@ func (r *Restore) checkEmpty(dataDir string) error {
 
 func hasDataError(path string) error {
 	return errhint.Errorf("if this machine has made the backup, --in-place replaces only OpenBao's storage. Otherwise restore on a new machine. "+
-		`If you have set this one up by mistake, see "Undo the setup" in /usr/share/doc/omen/docs/reference/omen-setup.md`,
+		`If you have set this one up by mistake, see "Undo omen-setup" in /usr/share/doc/omen/docs/uninstall.md`,
 		"this machine already has data: %s", path)
 }

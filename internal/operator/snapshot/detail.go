@@ -36,7 +36,7 @@ func (h *Host) RefusalHints(auth string) []string {
 	switch attest.Rule(h.LastRefusal.Rule) {
 	case attest.RuleClone:
 		return []string{
-			`if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot, see "Revert a VM snapshot, clone a VM or clear a TPM" in /usr/share/doc/omen/docs/hosts.md`,
+			`if the TPM was cleared, the motherboard was repaired, or the virtual machine was reverted to a snapshot, see "Revert a VM snapshot or clear a TPM" in /usr/share/doc/omen/docs/hosts.md`,
 			"otherwise, two machines are using the same TPM ID. Quarantine the host: " + termsafe.Command("omen", "quarantine", h.Name, "--revoke"),
 		}
 	case attest.RuleTPMTaken:

@@ -16,7 +16,7 @@ import (
 func findInManual(t *testing.T, pattern string) string {
 	t.Helper()
 	var manual []byte
-	for _, page := range []string{"production.md", "plugin/plugin-installation.md", "reference/metrics.md"} {
+	for _, page := range []string{"reference/openbao.md", "plugin/plugin-installation.md", "reference/metrics.md"} {
 		manual = append(manual, must.Get(os.ReadFile("../../../docs/"+page))(t)...)
 	}
 	match := regexp.MustCompile(pattern).FindSubmatch(manual)
