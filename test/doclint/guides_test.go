@@ -59,17 +59,3 @@ func TestGuideCommandsHaveTests(t *testing.T) {
 		}
 	}
 }
-
-// The guides' tests compare their samples with real output.
-func TestReadmeSamplesComeFromGuides(t *testing.T) {
-	guides := readFile(t, "docs/getting-started.md") + readFile(t, "docs/boot-policy.md")
-	samples := mdtest.ParseBlocks(findSection(t, readFile(t, "README.md"), "## What you see"))
-	if len(samples) == 0 {
-		t.Fatal("the README has no samples")
-	}
-	for _, sample := range samples {
-		if !strings.Contains(guides, sample.Text) {
-			t.Errorf("no guide has this output:\n%s", sample.Text)
-		}
-	}
-}

@@ -35,6 +35,7 @@ func TestReadmeQuickStart(t *testing.T) {
 	s.pollFaster()
 	s.uuid = s.mustRun(verifierAgentCommand + " | grep -oE '[0-9a-f-]{36,}'")
 	s.waitForAttestations(s.uuid)
+	s.follow("README.md#what-you-see")
 	s.follow("docs/keylime.md#show-when-a-host-was-attested")
 	s.expect(0, "journalctl --identifier omen-agent OMEN_HOST=node1", "added an agent")
 

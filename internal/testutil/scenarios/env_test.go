@@ -10,7 +10,8 @@ import (
 )
 
 // runSteps runs steps in a new environment, which is closed when the test ends.
-func runSteps(t *testing.T, steps []Step) *Env {
+// Their output goes to the test's log, and to any further writers.
+func runSteps(t *testing.T, steps []Step, outputs ...io.Writer) *Env {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute) // emulated programs need ten on a busy machine
 	env := &Env{}
@@ -20,7 +21,7 @@ func runSteps(t *testing.T, steps []Step) *Env {
 			t.Error(err)
 		}
 	})
-	if err := env.RunSteps(ctx, t.Output(), steps); err != nil {
+	if err := env.RunSteps(ctx, io.MultiWriter(append(outputs, t.Output())...), steps); err != nil {
 		t.Fatalf("%v\n%s", err, env.Network.TailLogs(20))
 	}
 	return env

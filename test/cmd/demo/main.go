@@ -32,7 +32,7 @@ software TPM. "spire" and "auth" are only the names of these hosts:
 
 const nextStep = `
 To explore these hosts in a shell, run: KEEP=1 make demo
-Next, set up your own hosts with docs/getting-started.md.
+Next, set up your own hosts with the quick start in README.md.
 `
 
 func main() { testnet.Main(run) }
