@@ -5,12 +5,17 @@
 package quickstart
 
 import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/testutil/baotest"
 	"funlab.casa/omen/internal/testutil/must"
@@ -24,6 +29,7 @@ func TestAdministrationPages(t *testing.T) {
 		{"nightly-backup", (*operatedFleet).checkNightlyBackupPage},
 		{"audit-log", (*operatedFleet).checkAuditLogPage},
 		{"renew-intermediate", (*operatedFleet).checkRenewIntermediatePage},
+		{"expired-certificate", (*operatedFleet).checkExpiredCertificatePage},
 		{"openbao-address", (*operatedFleet).checkOpenBaoAddressPage},
 		{"openbao-certificate", (*operatedFleet).checkOpenBaoCertificatePage},
 		{"mutual-tls", (*operatedFleet).checkMutualTLSPage}, // last, because its host web5 ends with it
@@ -68,10 +74,15 @@ func (f *operatedFleet) checkStaffAccessPage(t *testing.T) {
 	f.renewAll()
 }
 
-func (f *operatedFleet) checkNightlyBackupPage(*testing.T) {
+func (f *operatedFleet) checkNightlyBackupPage(t *testing.T) {
 	f.bao.mustRun("systemctl start omen-backup.service")
 	f.bao.runAndMatch("2", "BAO_TOKEN_PATH=/etc/omen/backup.token bao policy list", "permission denied")
 	f.bao.runAndMatch("0", "systemctl list-timers --no-pager omen-backup.timer", "02:30:00")
+
+	f.bao.mustRun("mkdir /etc/systemd/system/omen-backup.timer.d")
+	f.runHowTo(t, "docs/reference/restore.md#back-up-more-often", nil)
+	f.bao.runAndMatch("0", "systemctl daemon-reload && systemctl show --property=TimersCalendar omen-backup.timer", `\A.*\*:00/30:00[^\n]*\s*\z`)
+	f.bao.mustRun("systemctl revert omen-backup.timer")
 
 	// The job must delete only old snapshots, and only after it has copied the new snapshot.
 	const dir = "/var/lib/omen-backup"
@@ -101,6 +112,7 @@ func (f *operatedFleet) checkRenewIntermediatePage(t *testing.T) {
 	f.runHowTo(t, "docs/cas.md#issue-a-client-certificate-for-a-person", nil)
 	f.bao.mustRun("openssl pkcs12 -export -in ada.pem -out ada.p12 -passout pass:test")
 	f.bao.mustRun("openssl rsa -in printer1.pem -noout && omen audit")
+	f.bao.runAndMatch("0", "bao list -detailed pki_int/certs/detailed", "printer1.example.test", "ada.users.example.test", "web3.example.test")
 
 	root := f.bao.mustRun("omen ca --pem")
 	f.runHowTo(t, "docs/cas.md#renew-the-intermediate-ca-and-keep-the-root", nil)
@@ -110,6 +122,44 @@ func (f *operatedFleet) checkRenewIntermediatePage(t *testing.T) {
 	wantServed(t, root, "web4", "www.example.test")
 	f.bao.runAndMatch("0", "openssl x509 -in intermediate.crt -noout -ext basicConstraints,nameConstraints", "pathlen:0", "DNS:example.test")
 	f.bao.mustRun("omen audit && omen plan")
+}
+
+// checkExpiredCertificatePage starts from the worst case, in which OpenBao has also restarted since the expiry.
+func (f *operatedFleet) checkExpiredCertificatePage(t *testing.T) {
+	f.shortenListenerCertificate(t, time.Minute)
+	f.bao.mustRun("omen init --yes --listener-ca /opt/openbao/tls/tls.crt && omen apply --yes")
+	f.web3.mustRun("omen-agent renew")
+	f.web3.waitForMessage("omen-agent login", "bad-certificate")
+	f.bao.mustRun("systemctl restart openbao.service")
+	f.bao.waitForMessage("bao status", "certificate has expired")
+
+	f.runHowTo(t, "docs/production.md#renew-the-self-signed-certificate", map[string]func(*pageRun){"unsealIfSealed": func(*pageRun) {
+		f.unsealAsColleague()
+	}})
+	f.renewAll()
+	f.bao.waitForMessage("omen status", "2 of 2 hosts are healthy")
+	f.bao.mustRun("systemctl start omen-backup.service && omen plan --strict")
+}
+
+// shortenListenerCertificate signs OpenBao's certificate again, because openssl counts only whole days.
+func (f *operatedFleet) shortenListenerCertificate(t *testing.T, lifetime time.Duration) {
+	const path = "/opt/openbao/tls/tls"
+	pair := must.Get(tls.X509KeyPair([]byte(f.bao.mustRun("cat "+path+".crt")), []byte(f.bao.mustRun("cat "+path+".key"))))(t)
+	pair.Leaf.NotAfter = time.Now().Add(lifetime)
+	der := must.Get(x509.CreateCertificate(rand.Reader, pair.Leaf, pair.Leaf, pair.Leaf.PublicKey, pair.PrivateKey))(t)
+	f.bao.WriteFile(path+".crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
+	f.bao.mustRun("systemctl reload openbao.service")
+	f.bao.waitForMessage("bao status", "Cluster Name")
+}
+
+// unsealAsColleague has no login, and checks that it cannot start a procedure in which the unseal key would yield one.
+func (f *operatedFleet) unsealAsColleague() {
+	const withoutLogin = "BAO_TOKEN_PATH=/dev/null "
+	f.bao.waitForMessage(withoutLogin+"bao operator unseal "+f.unsealKey, "Cluster Name")
+	f.bao.waitForMessage("bao token lookup", "policies")
+	for _, path := range []string{"sys/generate-root/attempt", "sys/generate-root-token/attempt", "sys/rekey/init", "sys/rotate/root/init"} {
+		f.bao.runAndMatch("2", withoutLogin+"bao write -f "+path, "Code: 40[35]")
+	}
 }
 
 func (f *operatedFleet) checkOpenBaoAddressPage(t *testing.T) {

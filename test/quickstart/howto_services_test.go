@@ -53,6 +53,7 @@ func TestServiceGuides(t *testing.T) {
 	t.Run("bao agent", f.followBaoAgentGuide)
 	t.Run("SPIFFE", f.followSPIFFEGuide)
 	t.Run("certificate lifetime", f.followLifetimeGuide)
+	t.Run("device", f.followDeviceGuide)
 	t.Run("deploy hook", f.followDeployHookGuide)
 	t.Run("staging", f.followStagingGuide)
 }
@@ -116,13 +117,23 @@ func (f *pageFleet) followSecretsGuide(t *testing.T) {
 	f.run(t, page{path: path, sections: []string{"1. Store the secret", "2. Give the host access", "3. Connect the service"}})
 	before := web3.mustRun(shopPID)
 
-	f.run(t, page{path: path, sections: []string{"Change a value", "Store a binary file"}})
-	if web3.mustRun("cat "+secretDir+"/password") != bao.mustRun("bao kv get -field=password kv/hosts/web3/shop") {
-		t.Error("the host does not have the new value")
-	}
+	web3.runAndMatch("0", "wc -c <"+secretDir+"/password", "^32$") // without a newline
+
+	bao.WriteFile("/root/.env", "DB_USER=shop\nDB_PASSWORD=example\n")
+	sections := []string{"Pass a secret as an environment variable", "Change a value", "Store a binary file"}
+	f.run(t, page{path: path, sections: sections, values: map[string]string{"PASSWORD": "typed"}})
+	web3.mustRun("printf typed | cmp - " + secretDir + "/password")
+	web3.runAndMatch("0", "systemd-run --pipe --property=EnvironmentFile="+secretDir+"/env env", "^DB_USER=shop$", "^DB_PASSWORD=example$")
 	if web3.mustRun(shopPID) == before {
 		t.Error("the service was not restarted")
 	}
+
+	bao.mustRun("bao kv metadata put -delete-version-after=20s kv/hosts/web3/shop && bao kv patch kv/hosts/web3/shop expiring=yes")
+	web3.mustRun("omen-agent secrets && test -e " + secretDir + "/expiring")
+	web3.waitForMessage("omen-agent secrets; test -e "+secretDir+"/password || echo the files are gone", "the files are gone")
+	web3.waitForMessage("omen-agent status", "secret")
+	bao.mustRun("bao kv metadata put -delete-version-after=0s kv/hosts/web3/shop && bao kv put kv/hosts/web3/shop password=again")
+	web3.mustRun("omen-agent secrets && test -e " + secretDir + "/password")
 
 	f.run(t, page{path: path, sections: []string{"Remove a secret"}})
 	web3.mustRun("! test -e " + secretDir + "/password")
@@ -209,6 +220,25 @@ func (f *pageFleet) followDeployHookGuide(t *testing.T) {
 	web3.mustRun("sed -i 's/: systemctl reload/systemctl stop/' /usr/local/bin/after-renewal")
 	web3.waitForMessage("omen-agent renew --certificate nginx", "rolled back to the previous certificates")
 	wantServed(t, f.bao.forTest(t).mustRun("omen ca --pem"), "web3", "web3.example.test")
+}
+
+// followDeviceGuide lets web4 stand in for the device, and checks that each renewal reaches it.
+func (f *pageFleet) followDeviceGuide(t *testing.T) {
+	web3 := f.web3.forTest(t)
+	web4 := f.web4.forTest(t)
+	web3.writePrivateFile("/root/.ssh/id_ed25519", f.bao.forTest(t).mustRun("cat .ssh/id_ed25519")+"\n")
+	web3.mustRun("echo " + hostAddress("web4") + " nas.example.test >>/etc/hosts && ssh-keyscan -t ed25519 nas.example.test >>.ssh/known_hosts")
+	f.run(t, page{path: "docs/certificates.md#copy-a-certificate-to-a-router-a-nas-or-proxmox-ve"})
+
+	const checksums = " && sha256sum nas.crt nas.key"
+	for range 2 {
+		if got, want := web4.mustRun("cd /etc/ssl/private"+checksums), web3.mustRun("cd /etc/ssl/omen/nas"+checksums); got != want {
+			t.Errorf("the device has\n%s\nwant\n%s", got, want)
+		}
+		web3.mustRun("omen-agent renew --certificate nas")
+	}
+	web4.runAndMatch("0", "stat --format=%a /etc/ssl/private/nas.key", "^600$")
+	web3.mustRun("omen-agent status")
 }
 
 // followStagingGuide checks that two fleets on one OpenBao have separate roots and hosts.

@@ -24,7 +24,7 @@ func RequireAttestation(ctx context.Context, env *Env) (string, error) {
 		return "", err
 	}
 	err := poll(ctx, func(ctx context.Context) error { // a new mount needs a moment
-		_, err := env.runAsOperator(ctx, 0, "openssl rand -hex 16 | bao kv put kv/hosts/auth/shop password=-")
+		_, err := env.runAsOperator(ctx, 0, `openssl rand -hex 16 | tr -d '\n' | bao kv put kv/hosts/auth/shop password=-`)
 		return err
 	})
 	if err != nil {
