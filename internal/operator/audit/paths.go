@@ -31,8 +31,9 @@ var mountSigningPaths = []string{
 }
 
 // authMethodPaths are relative to the auth method. They can write host records, assign policies to
-// hosts, trust additional TPM vendors, or accept proofs that were made for other servers.
-var authMethodPaths = []string{"inventory", "role/", "config"}
+// hosts, trust additional TPM vendors, accept proofs that were made for other servers, or replace
+// the fleet file that an operator applies after a restore.
+var authMethodPaths = []string{"inventory", "role/", "config", "fleet-file"}
 
 // systemPaths are the endpoints that change a policy's rules, or assign a policy to other
 // identities.

@@ -21,7 +21,7 @@ func TestAuditFindsDangerousPolicies(t *testing.T) {
 	f.Enrol("web", "nginx", "web.example.test")
 	dangerous := strings.Fields(`pki_int/sign-verbatim/* pki_int/sign-verbatim/web.nginx pki_int/issuer/default/sign-verbatim/*
 		pki_int/issuer/+/sign-self-issued pki_int/roles/team-* pki_int/cel/sign/ci auth/tpm/host/+/replace auth/tpm/host/web/replace
-		auth/tpm/inventory auth/tpm/role/* auth/+/role/omen sys/policy/* sys/policy/omen-host-web sys/policies/acl/default
+		auth/tpm/inventory auth/tpm/fleet-file auth/tpm/role/* auth/+/role/omen sys/policy/* sys/policy/omen-host-web sys/policies/acl/default
 		identity/entity/* identity/group/* identity/entity/id/{{identity.entity.id}} identity/entity-alias`)
 	paths := append(strings.Fields(`auth/tpm/host/+/quarantine pki_int/revoke identity/lookup/* secret/* sys/policies/password/*`), dangerous...)
 	for i, path := range paths {
@@ -42,6 +42,7 @@ var harmlessPaths = map[string]string{
 	"require the host's TPM":                        "auth/tpm/challenge auth/tpm/login auth/tpm/host/+/login-key auth/tpm/host/+/login-key/default",
 	"stores a host's own report and grants nothing": "auth/tpm/host/+/report",
 	"only affect Keylime attestation":               "auth/tpm/keylime auth/tpm/host/+/keylime auth/tpm/host/+/keylime-server auth/tpm/host/+/packages",
+	"only affect backups and restores":              "auth/tpm/changes auth/tpm/restores",
 	"only create new hosts": `auth/tpm/approval/+ auth/tpm/pending/+/approve auth/tpm/pending/+/deny auth/tpm/ticket auth/tpm/ticket/+
 		auth/tpm/tombstone/+ auth/tpm/join-document auth/tpm/join-document/+ auth/tpm/fleet`,
 	"only control when a host gets its own names": "auth/tpm/host/+/+ auth/tpm/host/+/signed-boot auth/tpm/host/+/require-attestation auth/tpm/baseline/+ auth/tpm/baseline/+/promote auth/tpm/tidy auth/tpm/quarantine",
