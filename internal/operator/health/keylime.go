@@ -43,6 +43,9 @@ func (c *checker) checkKeylime() {
 		c.addGlobalFinding(Warning, StepKeylime, nil, "The verifier is older than Keylime 7.14.3. In push mode, it forgets a failure at the host's next pass, so a quick reboot can hide a violation.").
 			withHint("Upgrade Keylime's servers, and leave auto_recover_attestation_failures off.")
 	}
+	if known && attestations.Poll.Lag != nil {
+		c.noteLag(*attestations.Poll.Lag)
+	}
 	if attestations != nil && attestations.Quarantines.IsSuspended() {
 		c.addGlobalFinding(Problem, StepKeylime, nil, "Automatic quarantine is suspended until at least %s, because more hosts violated their policy than the hourly limit allows.",
 			termsafe.Time(attestations.Quarantines.SuspendedUntil)).
@@ -51,6 +54,11 @@ func (c *checker) checkKeylime() {
 	if known {
 		c.noteUnknownMachines(attestations.Unknown)
 	}
+}
+
+func (c *checker) noteLag(lag keylimestate.Lag) {
+	c.addGlobalFinding(Warning, StepKeylime, nil, "The verifier has fallen behind: it attests a typical host every %d seconds, although its quote_interval is %d.", lag.Measured, lag.QuoteInterval).
+		withHint("Raise quote_interval, or give the verifier more CPU cores. " + keylimestatus.SeeVerifierSizeHint)
 }
 
 // checkPrograms names the next step of a host whose attest_programs is not in effect.
