@@ -11,8 +11,14 @@ import (
 	"funlab.casa/omen/internal/shared/keylimestate"
 )
 
-// lagMargin allows for the quote itself, which takes a real TPM a few seconds.
-const lagMargin = 10 * time.Second
+const (
+	// lagMargin allows for the quote itself, which takes a real TPM a few seconds.
+	lagMargin = 10 * time.Second
+	// An overloaded verifier lets some agents wait up to delaySpread times as long as a typical one.
+	delaySpread = 4
+	// maxExcuse limits what hosts can gain by answering slowly.
+	maxExcuse = 5 * time.Minute
+)
 
 // A pace is how often the verifier has lately attested one agent.
 type pace struct {
@@ -68,4 +74,20 @@ func (all paces) lag() *keylimestate.Lag {
 		return nil
 	}
 	return &keylimestate.Lag{Measured: uint32(median.gap().Seconds()), QuoteInterval: uint32(median.quoteInterval.Seconds())}
+}
+
+// excuseLateQuotes counts an agent as attested if its quote is late only by as much as the verifier's load explains.
+// An overloaded verifier would otherwise get its hosts reported as unreachable, and be restarted for a stall.
+// responseTime shows the load before there are two measurements.
+func (all paces) excuseLateQuotes(agents map[string]keylimeapi.AgentStatus, responseTime time.Duration) {
+	delay := responseTime
+	if lag := all.lag(); lag != nil {
+		delay = max(delay, time.Duration(lag.Measured)*time.Second)
+	}
+	for uuid, agent := range agents {
+		if agent.Overdue > 0 && agent.Overdue <= min(delaySpread*delay, maxExcuse) {
+			agent.Verdict, agent.Reason = keylimeapi.VerdictAttested, ""
+			agents[uuid] = agent
+		}
+	}
 }

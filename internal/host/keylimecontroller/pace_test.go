@@ -54,3 +54,27 @@ func TestLagIsReportedOnlyIfMostHostsWaitLong(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyOverloadExcusesLateQuote(t *testing.T) {
+	behind := func(gap time.Duration) paces {
+		return paces{"other": {quoteInterval: 2 * time.Second, gaps: [2]time.Duration{gap, gap}}}
+	}
+	for name, test := range map[string]struct {
+		paces                 paces
+		responseTime, overdue time.Duration
+		want                  keylimeapi.Verdict
+	}{
+		"no load":               {behind(3 * time.Second), time.Second, 10 * time.Second, keylimeapi.VerdictRetrying},
+		"slow response":         {nil, 30 * time.Second, time.Minute, keylimeapi.VerdictAttested},
+		"other hosts wait too":  {behind(30 * time.Second), time.Second, time.Minute, keylimeapi.VerdictAttested},
+		"stalled under load":    {behind(30 * time.Second), time.Second, 3 * time.Minute, keylimeapi.VerdictRetrying},
+		"beyond the limit":      {behind(time.Hour), time.Second, 6 * time.Minute, keylimeapi.VerdictRetrying},
+		"unreachable with load": {behind(30 * time.Second), 30 * time.Second, 0, keylimeapi.VerdictRetrying},
+	} {
+		agents := map[string]keylimeapi.AgentStatus{"late": {Verdict: keylimeapi.VerdictRetrying, Overdue: test.overdue}}
+		test.paces.excuseLateQuotes(agents, test.responseTime)
+		if got := agents["late"].Verdict; got != test.want {
+			t.Errorf("%s: got %s, want %s", name, got, test.want)
+		}
+	}
+}

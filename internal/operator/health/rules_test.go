@@ -215,6 +215,9 @@ func TestEachFaultHasItsFinding(t *testing.T) {
 		{Problem, "Cannot tell whether Keylime", func(f *fixture) {
 			f.web.Keylime, f.Keylime.Poll.Stale = &keylimestatus.Attestation{Detail: "no poll"}, true
 		}},
+		{Warning, "every 40 seconds, although its quote_interval is 2", func(f *fixture) {
+			f.Keylime.Poll.Lag = &keylimestate.Lag{Measured: 40, QuoteInterval: 2}
+		}},
 		{Warning, "An unknown machine", func(f *fixture) { f.Keylime.Unknown = make([]keylimestate.Machine, 1) }},
 		{Warning, "A changed binary", func(f *fixture) { f.Cluster.Plugin.Findings = []audit.Finding{{Text: "a changed binary"}} }},
 		{Warning, "of the raft members", func(f *fixture) { f.Cluster.Members.Value = []string{"a"} }},
