@@ -69,8 +69,10 @@ func (j Job) Run(ctx context.Context) (Result, error) {
 	if len(result.Files) == 0 {
 		return result, errors.Join(keysErr, saveErr)
 	}
+	// This does not wait for the copy, because each failed copy causes further backups.
+	thinErr := thin(j.Dir, j.Name, j.readChanges().Runs, j.Now)
 	if err := j.copyFiles(ctx, result.Files); err != nil {
-		return result, errors.Join(keysErr, saveErr, err)
+		return result, errors.Join(keysErr, saveErr, thinErr, err)
 	}
 	result.Copied = j.CopyTo != ""
 	var recordErr error
@@ -78,7 +80,6 @@ func (j Job) Run(ctx context.Context) (Result, error) {
 		recordErr = backupstate.RecordMovedBackup(j.Dir)
 	}
 	_, pruneErr := prune(j.Dir, j.Name, j.Now)
-	thinErr := thin(j.Dir, j.Name, j.readChanges().Runs, j.Now)
 	return result, errors.Join(keysErr, saveErr, recordErr, pruneErr, thinErr)
 }
 

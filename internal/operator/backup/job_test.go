@@ -217,7 +217,9 @@ func TestOnlyBackupsOfChangesAreThinned(t *testing.T) {
 	}
 	state.Version = formatVersion
 	must.OK(t, m.writeChanges(state))
-	must.Get(Job{Machine: m, Dir: dir, Now: at(80)}.Run(t.Context()))(t)
+	if _, err := (Job{Machine: m, Dir: dir, Now: at(80), CopyTo: "/bin/false"}).Run(t.Context()); err == nil {
+		t.Error("the copy has not failed")
+	}
 	deleted := lists.Filter(slices.Concat(nightly, caused), func(hour int) bool { return !exists(archive(hour)) })
 	if !slices.Equal(deleted, []int{10, 50, 12}) {
 		t.Errorf("the backups of the hours %v are deleted", deleted)
