@@ -64,6 +64,8 @@ func prune(dir, machine string, now time.Time) (deleted int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	// A file from a run with a wrong clock must not count as the newest.
+	files = slices.DeleteFunc(files, func(f savedFile) bool { return f.time.After(now) })
 	complete := slices.IndexFunc(files, isCompleteArchive)
 	newestSnapshot := slices.IndexFunc(files, savedFile.isSnapshot)
 	for i, file := range files {

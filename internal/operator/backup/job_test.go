@@ -106,6 +106,7 @@ func TestPruneKeepsWhatARestoreNeeds(t *testing.T) {
 	keys := must.Get(m.readKeys())(t)
 	for name, tc := range map[string]struct{ archives, snapshots, wantArchives, wantSnapshots []int }{
 		"only snapshots":                {snapshots: []int{30, 20}, wantSnapshots: []int{20}},
+		"a backup from the future":      {archives: []int{30, -400}, snapshots: []int{30, -400}, wantArchives: []int{30, -400}, wantSnapshots: []int{30, -400}},
 		"an archive without a snapshot": {archives: []int{40, 30, 20}, snapshots: []int{40, 30}, wantArchives: []int{30}, wantSnapshots: []int{30}},
 		"a snapshot without an archive": {archives: []int{30}, snapshots: []int{30, 25, 20}, wantArchives: []int{30}, wantSnapshots: []int{30, 20}},
 	} {

@@ -84,7 +84,7 @@ func Inspect(ctx context.Context, root string, now time.Time) (Job, error) {
 		return job, nil
 	}
 	job.Dir = filepath.Join(root, unit.WorkingDirectory)
-	saved, err := lastSaved(job.Dir)
+	saved, err := lastSaved(job.Dir, now.Add(day))
 	if errors.Is(err, fs.ErrNotExist) { // the job has never run
 		saved = timer.Since
 	} else if err != nil {
@@ -113,8 +113,9 @@ func RecordMovedBackup(dir string) error {
 	return safefs.WriteFile(filepath.Join(dir, movedMarker), nil, 0o600)
 }
 
-// lastSaved returns the time of the newest backup in dir, or that of dir itself if it has none.
-func lastSaved(dir string) (newest time.Time, err error) {
+// lastSaved returns the time of the newest backup in dir, or that of dir itself if it has none. It ignores
+// files from after limit, which a run with a wrong clock has saved.
+func lastSaved(dir string, limit time.Time) (newest time.Time, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return newest, err
@@ -123,7 +124,11 @@ func lastSaved(dir string) (newest time.Time, err error) {
 		if !slices.Contains([]string{".zip", ".snap", movedMarker}, filepath.Ext(entry.Name())) {
 			continue
 		}
-		if info, err := entry.Info(); err == nil && info.ModTime().After(newest) { // the job may have just deleted the file
+		info, err := entry.Info()
+		if err != nil { // the job may have just deleted the file
+			continue
+		}
+		if info.ModTime().After(newest) && info.ModTime().Before(limit) {
 			newest = info.ModTime()
 		}
 	}

@@ -37,6 +37,7 @@ func TestStateOfJob(t *testing.T) {
 		"only snapshots":          {daily, "inactive", ages{"a.snap": 1}, "on"},
 		"failed":                  {daily, "failed", ages{"a.zip": 1}, "on failed"},
 		"three days old":          {daily, "inactive", ages{"a.zip": 3, "incomplete": 0}, "on overdue"},
+		"a wrong clock's backup":  {daily, "inactive", ages{"a.zip": 3, "b.zip": -400}, "on overdue"},
 		"catching up after boot":  {daily, "activating", ages{"a.zip": 3}, "on"},
 		"moved away":              {daily, "inactive", ages{"a.zip": 30, movedMarker: 1}, "on"},
 		"weekly":                  {weekly, "inactive", ages{"a.zip": 6}, "on"},
