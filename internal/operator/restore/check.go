@@ -61,7 +61,7 @@ func (r *Restore) Check(ctx context.Context) (Facts, error) {
 
 func (r *Restore) checkContinuation(unfinished *progress) error {
 	if r.IsRehearsal || r.IsInPlace != unfinished.IsInPlace || unfinished.BackupID != r.Backup.ID() {
-		return errhint.Errorf("finish that restore with its own command, or start again on a new machine",
+		return errhint.Errorf("finish that restore with its own command. If you no longer have that backup, delete "+stateDir+", and restore another",
 			"this machine has the data of an unfinished restore, from the backup of %s", termsafe.Time(unfinished.Manifest.Time))
 	}
 	return nil

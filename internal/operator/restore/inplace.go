@@ -106,6 +106,10 @@ func (r *Restore) replaceStorage(ctx context.Context) error {
 	if r.IsStorageInUse() {
 		return errhint.Errorf("stop that program, and run the same command again", "openbao.service has stopped, but another program still uses %s", config.DataDir)
 	}
+	r.progress.IsSwapping = true
+	if err := r.progress.save(r.Machine); err != nil {
+		return err
+	}
 	if err := r.moveStorageAside(dataDir); err != nil {
 		return err
 	}

@@ -128,6 +128,8 @@ func TestRestoreInPlaceRefusesBeforeItStopsOpenBao(t *testing.T) {
 			s.write(backup.ServerConfigFile, strings.Replace(config, "  path ", "  retry_join { leader_api_addr = \"https://bao2:8200\" }\n  path ", 1), 0o644)
 		}},
 		{own[0], "another program still uses", func(*Restore, *operator) { s.ignoresStop = true }},
+		// That run was confirmed, but has changed nothing. So the next one checks again.
+		{own[0], "of memory", func(r *Restore, _ *operator) { r.procDir, s.ignoresStop = withFreeMemory(t, 100_000), false }},
 	} {
 		s.write(backup.ServerConfigFile, config, 0o644)
 		o := s.asRoot()

@@ -33,6 +33,8 @@ type progress struct {
 	Started  time.Time       `json:"started"`
 
 	IsInPlace bool `json:"in_place"`
+	// IsSwapping is set before a restore in place first moves any of OpenBao's storage.
+	IsSwapping bool `json:"swapping"`
 
 	// A step that has put files in place never runs again, because the files may have changed since.
 	HasFiles   bool `json:"has_files"`
@@ -47,7 +49,8 @@ type progress struct {
 	Notes             []string `json:"notes"`
 }
 
-// readProgress returns nil if no restore is unfinished.
+// readProgress returns nil if no restore is unfinished. A restore in place that has changed nothing does not count,
+// because the operator may have stopped it on purpose. The next run then checks and asks again.
 func readProgress(m backup.Machine) (*progress, error) {
 	text, err := safefs.ReadFile(m.Path(progressFile), 4<<20)
 	if err != nil {
@@ -59,6 +62,9 @@ func readProgress(m backup.Machine) (*progress, error) {
 	}
 	if p.Version != progressVersion {
 		return nil, fmt.Errorf("%s has version %d, but this omen reads version %d", progressFile, p.Version, progressVersion)
+	}
+	if p.IsInPlace && !p.IsSwapping {
+		return nil, nil
 	}
 	return p, nil
 }
