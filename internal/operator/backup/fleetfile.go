@@ -17,6 +17,7 @@ const AppliedFleetsFile = "/var/lib/omen/applied-fleets.json"
 
 // An AppliedFleet is one entry of [AppliedFleetsFile].
 type AppliedFleet struct {
+	Address   string `json:"address"` // may be that of another site, such as staging
 	Namespace string `json:"namespace"`
 	Path      string `json:"path"`
 	Content   []byte `json:"content"`

@@ -43,7 +43,8 @@ func (r *Restore) placeStoredFleetFiles(fleets []*openbao.Client) error {
 	return r.placeAppliedFleets(stored, len(fleets) <= 1)
 }
 
-// placeAppliedFleets offers the archive's newest file for each namespace that is not in skipped.
+// placeAppliedFleets offers the archive's newest file for each namespace that is not in skipped. It prefers one that
+// was applied to this machine's own OpenBao.
 func (r *Restore) placeAppliedFleets(skipped []string, isOnlyFleet bool) error {
 	text, err := readArchived(r.Machine, backup.AppliedFleetsFile)
 	if err != nil {
@@ -53,18 +54,22 @@ func (r *Restore) placeAppliedFleets(skipped []string, isOnlyFleet bool) error {
 	if err != nil {
 		return err
 	}
-	for _, file := range applied {
-		if slices.Contains(skipped, file.Namespace) {
-			continue
-		}
-		skipped = append(skipped, file.Namespace)
-		path, err := r.placeFleetFile(file.Namespace, isOnlyFleet, file.Content)
-		if err != nil {
-			return err
+	variables, _ := r.ReadEnvironment(backup.BackupEnvironment) // without it, the newest file counts
+	isOwn := func(file backup.AppliedFleet) bool {
+		return strings.TrimSuffix(file.Address, "/") == strings.TrimSuffix(variables["BAO_ADDR"], "/")
+	}
+	applied = slices.DeleteFunc(applied, func(file backup.AppliedFleet) bool { return slices.Contains(skipped, file.Namespace) })
+	for _, file := range slices.Concat(lists.Filter(applied, isOwn), applied) {
+		if !slices.Contains(skipped, file.Namespace) {
+			skipped = append(skipped, file.Namespace)
+			path, err := r.placeFleetFile(file.Namespace, isOnlyFleet, file.Content)
+			if err != nil {
+				return err
+			}
+			r.note(`WARNING: %s may be outdated. It is the last file that root applied to %s on this machine, and lacks what others have applied since. `+
+				`If "omen plan" shows changes to other hosts, get the current file.`, path, file.Address)
 		}
 		r.placeIfMissing(file.Path, file.Content)
-		r.note(`WARNING: %s may be outdated. It is the last file that root applied on this machine, and lacks what others have applied since. `+
-			`If "omen plan" shows changes to other hosts, get the current file.`, path)
 	}
 	return nil
 }

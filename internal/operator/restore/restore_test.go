@@ -21,8 +21,9 @@ import (
 
 const sshKey = "-----BEGIN OPENSSH PRIVATE KEY-----\nssh-secret\n"
 
-// appliedFleets has the content "applied-fleet".
-const appliedFleets = `{"version":1,"files":[{"address":"https://bao:8200","namespace":"","path":"/home/ada/fleet.toml","content":"YXBwbGllZC1mbGVldA=="}]}`
+// appliedFleets has the contents "applied-fleet" and, for another site, "staging".
+const appliedFleets = `{"version":1,"files":[{"address":"https://bao:8200","namespace":"","path":"/home/ada/fleet.toml","content":"YXBwbGllZC1mbGVldA=="},` +
+	`{"address":"https://staging:8200","namespace":"","path":"/root/staging.toml","content":"c3RhZ2luZw=="}]}`
 
 // newFullSite returns a site whose machine has one of each kind of file, and its backup.
 func newFullSite(t *testing.T) (s *site, archive, snapshot string) {
@@ -30,7 +31,7 @@ func newFullSite(t *testing.T) (s *site, archive, snapshot string) {
 	s.addKeylime()
 	s.write("/etc/keylime/verifier.conf.d/50-omen.conf", managedDropIn(), 0o644)
 	s.write("/etc/keylime/certs/verifier.key", "old-tpm-key", 0o600)
-	s.write("/etc/omen/backup.env", "OMEN_BACKUP_COPY=/usr/local/bin/copy\nOMEN_ALERT=\"/usr/local/bin/alert\"\n", 0o600)
+	s.write("/etc/omen/backup.env", "BAO_ADDR=https://bao:8200\nOMEN_BACKUP_COPY=/usr/local/bin/copy\nOMEN_ALERT=\"/usr/local/bin/alert\"\n", 0o600)
 	s.write("/etc/omen/status.token", "token-of-the-timer", 0o600)
 	s.write("/etc/omen/copy-key", sshKey, 0o600)
 	s.write("/usr/local/bin/copy", "#!/bin/sh\n# site-password\n", 0o750)
@@ -92,8 +93,9 @@ func TestRestoreBringsMachineBack(t *testing.T) {
 	}
 	wantText(t, m.read("/var/log/elsewhere/audit.log"), "kv/app")
 	for name, want := range map[string]string{
-		keyFile: s.read(keyFile), caFile: s.read(caFile), "/root/fleet.toml": "applied-fleet", "/etc/omen/backup.env": "corrected",
-		"/usr/local/bin/copy": s.read("/usr/local/bin/copy"), "/usr/local/bin/alert": "from a package",
+		keyFile: s.read(keyFile), caFile: s.read(caFile), "/root/fleet.toml": "applied-fleet", "/root/staging.toml": "staging",
+		"/etc/omen/backup.env": "corrected",
+		"/usr/local/bin/copy":  s.read("/usr/local/bin/copy"), "/usr/local/bin/alert": "from a package",
 		"/etc/keylime/verifier.conf.d/10-site.conf": s.read("/etc/keylime/verifier.conf.d/10-site.conf"),
 	} {
 		if got := m.read(name); got != want {
