@@ -24,6 +24,7 @@ import (
 	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/config"
 	"funlab.casa/omen/internal/shared/report"
+	"funlab.casa/omen/internal/shared/restoregap"
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
 	"funlab.casa/omen/issuer"
@@ -42,6 +43,7 @@ type fakeBao struct {
 	logins      []*attest.LoginRequest // received login requests
 
 	policies    []string // policies of the issued tokens
+	restores    string   // the gaps of OpenBao's restores
 	restriction string   // cause for which tokens are restricted, or ""
 	loginKey    string   // what the tokens' metadata has about the login key
 	programs    string   // what the tokens' metadata has about attest_programs
@@ -147,7 +149,7 @@ func (b *fakeBao) handleLogin(w http.ResponseWriter, action string) {
 	switch action {
 	case "":
 		writeJSON(w, map[string]any{"data": map[string]any{"renew_after": 3600}, "auth": map[string]any{
-			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, "login_key": b.loginKey, "programs": b.programs, "host": "spire"}}})
+			"client_token": "b.token", "lease_duration": 120, "policies": b.policies, "metadata": map[string]string{"unattested": b.restriction, restoregap.Metadata: b.restores, "login_key": b.loginKey, "programs": b.programs, "host": "spire"}}})
 	case "cut":
 		panic(http.ErrAbortHandler)
 	case "redirect":

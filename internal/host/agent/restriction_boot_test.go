@@ -11,6 +11,7 @@ import (
 	"funlab.casa/omen/attest"
 	"funlab.casa/omen/internal/host/statedir"
 	"funlab.casa/omen/internal/shared/config"
+	"funlab.casa/omen/internal/shared/restoregap"
 	"funlab.casa/omen/internal/testutil/must"
 )
 
@@ -31,6 +32,7 @@ func newBootFixture(t *testing.T) *bootFixture {
 func (f *bootFixture) run(steps string) {
 	f.t.Helper()
 	f.clockOffset = 0
+	f.server.restores = ""
 	f.server.restriction = ""
 	f.mustFetch("old")
 	for name := range strings.FieldsSeq(steps) {
@@ -60,6 +62,12 @@ func (f *bootFixture) apply(step string) {
 	case "attested":
 		f.server.restriction = ""
 		f.mustFetch("old")
+	case "restore":
+		f.server.restores = restoregap.Format(restoregap.Gap{From: 1, To: time.Now().Add(time.Hour).Unix()})
+	case "only-copy":
+		f.server.restriction = ""
+		_ = f.fetch("404", "404")
+		f.wantValue(step, "old")
 	case "given-up", "missing", "violation":
 		f.server.restriction = step
 		if err := f.fetch("new", "404"); !IsRestricted(err) {
@@ -107,6 +115,10 @@ func TestHostThatBootsRestrictedKeepsSecretsForTwoHours(t *testing.T) {
 		"quarantine":                 {steps: "boot given-up host-disabled"},
 		"lapse after the boot":       {steps: "boot attested given-up"},
 		"lapse after attestation":    {steps: "boot given-up attested given-up"},
+		"lapse from a backup":        {steps: "restore given-up 1h given-up", want: "old"},
+		"end after a restore":        {steps: "restore given-up 1h given-up 1h given-up"},
+		"violation from a backup":    {steps: "restore violation"},
+		"lapse after a restore":      {steps: "restore only-copy given-up"},
 		"lapse after only a restart": {steps: "restart given-up"},
 	} {
 		f.run(tc.steps)

@@ -7,11 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"funlab.casa/omen/internal/host/bao"
 	"funlab.casa/omen/internal/shared/config"
 )
 
 // GracePeriod limits how long a host keeps its secrets if it is restricted at its first login after a
-// boot. Such a host was probably just switched off, and Keylime has had no chance to attest it yet.
+// boot. Such a host was probably just switched off, and Keylime has had no chance to attest it yet. The
+// same holds after a restore that has lost one of its secrets, because the backup may have an old restriction.
 //
 // The period is stored in the progress files and measured with [Manager.Uptime], so neither a restart
 // of omen-agent nor a change of the wall clock affects it.
@@ -19,9 +21,10 @@ const GracePeriod = 2 * time.Hour
 
 // KeepOrRevoke handles a restricted login. It keeps the secrets during the [GracePeriod], and otherwise
 // removes them like [Manager.RevokeAll]. It reports whether it has kept them.
-func (m *Manager) KeepOrRevoke(reason string) (kept bool) {
+func (m *Manager) KeepOrRevoke(session *bao.Session, reason string) (kept bool) {
+	followsRestore := m.hasUnnoticedLoss(session)
 	err := m.withSecretsLock(context.Background(), func() (err error) {
-		kept, err = m.startGracePeriod()
+		kept, err = m.startGracePeriod(followsRestore)
 		return err
 	})
 	if err != nil {
@@ -33,9 +36,9 @@ func (m *Manager) KeepOrRevoke(reason string) (kept bool) {
 	return kept
 }
 
-// startGracePeriod starts the period at the first login after a boot, and reports whether it is
+// startGracePeriod starts the period at the first login after a boot or a restore, and reports whether it is
 // running. The caller must hold the secrets lock.
-func (m *Manager) startGracePeriod() (isRunning bool, err error) {
+func (m *Manager) startGracePeriod(followsRestore bool) (isRunning bool, err error) {
 	names, err := m.storedNames()
 	if err != nil {
 		return false, err
@@ -45,7 +48,8 @@ func (m *Manager) startGracePeriod() (isRunning bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if p.AwaitsLogin || !exists { // without a progress file, the secret has not been restored yet
+		followsBoot := p.AwaitsLogin || !exists // without a progress file, the secret has not been unsealed yet
+		if followsBoot || (followsRestore && p.KeepUntil == 0) {
 			if err := m.setDeadline(name, m.Uptime()+GracePeriod); err != nil {
 				return false, err
 			}
@@ -97,7 +101,7 @@ func (m *Manager) CancelGracePeriod() {
 // RevokeIfOverdue removes all secrets if the grace period has run out. It does not use the network.
 func (m *Manager) RevokeIfOverdue() {
 	if slices.ContainsFunc(m.Config.Secrets, m.isOverdue) {
-		m.RevokeAll("OpenBao has restricted this host since it booted")
+		m.RevokeAll("OpenBao has restricted this host for two hours")
 	}
 }
 

@@ -48,3 +48,15 @@ func (r *reader) checkLost(name, kvPath string, values bao.Values, readErr error
 	}
 	return errhint.Errorf(onlyCopyHint, "%s %w, so this host has the only copy; the files are kept", heldPath, errLost)
 }
+
+// hasUnnoticedLoss reports whether a restore has lost one of this host's values, and no fetch has found that out yet.
+func (m *Manager) hasUnnoticedLoss(session *bao.Session) bool {
+	gaps := restoregap.Parse(session.Metadata[restoregap.Metadata])
+	for _, record := range m.Agent.LoadState().Secrets {
+		isLost := slices.ContainsFunc(gaps, func(gap restoregap.Gap) bool { return gap.Contains(record.Created) })
+		if isLost && !record.IsOnlyCopy {
+			return true
+		}
+	}
+	return false
+}
