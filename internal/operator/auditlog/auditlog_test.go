@@ -163,7 +163,15 @@ func TestOnlyLostLogIsOpenedAgain(t *testing.T) {
 		t.Errorf("a starting OpenBao has got a signal: %q", repairs)
 	}
 	systemd.SetUnit(backupstate.OpenBaoUnit, systemdtest.Properties{"User": "nobody", "ActiveState": "active", "MainPID": uint32(s.pid)})
-	must.OK(t, os.Rename(logDir+"/audit-other.log", logFile))
+
+	// The site has given limit-audit-log.sh another directory.
+	must.OK(t, os.Mkdir("/var/log/data", 0o755))
+	must.OK(t, os.Rename(logDir+"/audit-other.log", "/var/log/data/audit-1.log"))
+	s.wantNoSignal("a log of another name", "/var/log/data/site.log", siteLog)
+	if must.Get(findLostLog(s.pid, []string{"/var/log/data/audit.log", siteLog}))(t) == "" {
+		t.Error("a rotated log in another directory does not count as lost")
+	}
+	must.OK(t, os.Rename("/var/log/data/audit-1.log", logFile))
 
 	for _, command := range []string{
 		"rm audit.log", "mv audit.log audit-1.log", "mv audit.log ../elsewhere", "mv audit.log old; rm old", "rm audit.log; touch audit.log",

@@ -58,7 +58,7 @@ func findLostLog(pid int, configured []string) (lost string, err error) {
 		name, _ := os.Readlink(descriptor) // empty if OpenBao has just closed the file
 		// A log that was moved can have any name. It must be Omen's only if OpenBao should have that log open.
 		wasMoved := slices.Contains(configured, logFile) && hasAuditEntries(descriptor)
-		if hasOwnName(name) || wasMoved {
+		if hasOwnName(name) || wasMoved || wasRotatedBeside(otherLogs, name) {
 			lost = name
 		}
 	}
@@ -76,6 +76,14 @@ func hasOwnName(path string) bool {
 	}
 	name := filepath.Base(path)
 	return name == logName+" (deleted)" || rotatedName.MatchString(name)
+}
+
+// wasRotatedBeside reports whether limit-audit-log.sh has renamed one of the logs, in a directory that the site has given it.
+func wasRotatedBeside(logs []string, path string) bool {
+	return rotatedName.MatchString(filepath.Base(path)) && slices.ContainsFunc(logs, func(log string) bool {
+		dir, err := filepath.EvalSymlinks(filepath.Dir(log))
+		return err == nil && dir == filepath.Dir(path) && filepath.Base(log) == logName
+	})
 }
 
 // auditEntry matches a part of every entry. OpenBao's storage and its own log lack it.
