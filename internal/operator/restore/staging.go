@@ -58,7 +58,8 @@ listener "unix" { address = "socket" }
 
 // stagingScript starts the program $1 as the user $0, with a /var/log of its own that has the directories in the
 // other arguments. OpenBao stays a standby if it cannot open the audit log that the snapshot names. It must not
-// write to those in LIVE_LOGS, which has one path in each line. If memory runs out, the kernel ends it first.
+// write to those in LIVE_LOGS, which has one path in each line. If memory runs out, the kernel ends it first. Its /run
+// is empty, so that it cannot revoke a lease through the socket of a local database.
 const stagingScript = `program=$1
 shift
 echo 1000 >/proc/self/oom_score_adj
@@ -66,7 +67,9 @@ install -o "$0" /dev/null audit.log
 echo "$LIVE_LOGS" | while read -r log; do [ ! -f "$log" ] || mount --bind audit.log "$log"; done
 mount -t tmpfs -o mode=1777 tmpfs /var/log
 install -d -o "$0" "$@"
-exec setpriv --reuid="$0" --regid="$(id -g "$0")" --clear-groups --no-new-privs --pdeathsig=KILL "$program" server -config=openbao.hcl`
+uid=$(id -u "$0") gid=$(id -g "$0")
+mount -t tmpfs -o mode=0755 tmpfs /run
+exec setpriv --reuid="$uid" --regid="$gid" --clear-groups --no-new-privs --pdeathsig=KILL "$program" server -config=openbao.hcl`
 
 // stagingAuditDirs returns the directories that the snapshot's audit devices may need. The manifest is not
 // verified yet, so only the server's private /var/log may get them.
