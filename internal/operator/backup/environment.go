@@ -16,10 +16,15 @@ func (m Machine) ReadEnvironment(name string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	return ParseEnvironment(text), nil
+}
+
+// ParseEnvironment returns the variables in the text of an EnvironmentFile.
+func ParseEnvironment(text []byte) map[string]string {
 	variables := map[string]string{}
 	for line := range strings.Lines(string(text)) {
 		variable, value, _ := strings.Cut(line, "=")
 		variables[strings.TrimSpace(variable)] = strings.Trim(strings.TrimSpace(value), `"'`)
 	}
-	return variables, nil
+	return variables
 }

@@ -54,9 +54,13 @@ func (r *Restore) placeAppliedFleets(skipped []string, isOnlyFleet bool) error {
 	if err != nil {
 		return err
 	}
-	variables, _ := r.ReadEnvironment(backup.BackupEnvironment) // without it, the newest file counts
+	settings, err := readArchived(r.Machine, backup.BackupEnvironment)
+	if err != nil {
+		return err
+	}
+	ownAddress := backup.ParseEnvironment(settings)["BAO_ADDR"]
 	isOwn := func(file backup.AppliedFleet) bool {
-		return strings.TrimSuffix(file.Address, "/") == strings.TrimSuffix(variables["BAO_ADDR"], "/")
+		return strings.TrimSuffix(file.Address, "/") == strings.TrimSuffix(ownAddress, "/")
 	}
 	applied = slices.DeleteFunc(applied, func(file backup.AppliedFleet) bool { return slices.Contains(skipped, file.Namespace) })
 	for _, file := range slices.Concat(lists.Filter(applied, isOwn), applied) {
