@@ -160,6 +160,7 @@ set_heartbeat() {
 	if [ "$heartbeat" != none ]; then
 		echo "Sending a heartbeat."
 		try_heartbeat "$heartbeat" || die_after_trial "the heartbeat has failed, so its URL was not saved"
+		echo "The heartbeat was sent. Check that your service shows it."
 	fi
 	save_target heartbeat "$heartbeat" OMEN_HEARTBEAT "$status_settings"
 	rm -f "$lost_heartbeat"

@@ -36,7 +36,7 @@ func (j Job) copyError(path string, err error) error {
 	if !isSCPTarget(j.CopyTo) {
 		return fmt.Errorf("copy %s with %s: %w", path, j.CopyTo, err)
 	}
-	return errhint.Errorf("root must reach that machine over SSH with a key that has no passphrase, and with a stored host key. The directory there must be writable",
+	return errhint.Errorf("root must reach that machine over SSH with a key that has no passphrase, and with a stored host key. That machine must offer SFTP, and the directory there must be writable",
 		"copy %s to %s: scp: %w", path, j.CopyTo, err)
 }
 

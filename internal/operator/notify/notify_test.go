@@ -78,6 +78,16 @@ func TestOnlyTemporaryFailureIsRepeated(t *testing.T) {
 	}
 }
 
+// answering returns the URL of a server that always gives the same response.
+func answering(t *testing.T, status int, body string) string {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(status)
+		fmt.Fprint(w, body)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL + "/" + token
+}
+
 func TestErrorNamesCauseButNotURL(t *testing.T) {
 	refused, _ := serve(t, http.StatusForbidden)
 	redirected, _ := serve(t, http.StatusFound)
@@ -100,6 +110,9 @@ func TestErrorNamesCauseButNotURL(t *testing.T) {
 		"closed port":    {urlFile(t, "http://user:"+token+"@127.0.0.1:1/"), "connection refused"},
 		"no scheme":      {urlFile(t, "ntfy.example.test/"+token), "must begin with https://"},
 		"two lines":      {urlFile(t, refused+"\n"+refused), "one valid URL"},
+		"raw password":   {urlFile(t, "http://user:"+token+"#%x@127.0.0.1:1/"), "percent-encode"},
+		"needs JSON":     {urlFile(t, answering(t, http.StatusBadRequest, token)), "plain text"},
+		"unknown check":  {urlFile(t, answering(t, http.StatusOK, "OK (not found)")), "no check with that URL"},
 		"not in a file":  {refused, "only from a file"},
 		"a missing file": {URLFilePrefix + "/missing", "no such file"},
 	} {

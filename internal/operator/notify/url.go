@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -35,6 +36,12 @@ const (
 	// maxPostSize is the size up to which ntfy shows a text as a message, and not as an attachment.
 	maxPostSize = 4000
 )
+
+// unknownCheckAnswer is what healthchecks.io sends, with the status 200, for a mistyped or deleted check.
+const unknownCheckAnswer = "OK (not found)"
+
+// formatRefusals are the statuses with which servers refuse a request's body.
+var formatRefusals = []int{http.StatusBadRequest, http.StatusUnsupportedMediaType, http.StatusUnprocessableEntity}
 
 // errBareURL refuses a URL in an argument or a variable, where other users can see it.
 var errBareURL = errhint.Errorf("put it into a file that only you can read, and name that as "+URLFilePrefix+`FILE. "omen-setup protect" does that for the timers`,
@@ -67,7 +74,8 @@ func readURL(file string) (string, error) {
 	address := strings.TrimSpace(strings.TrimPrefix(string(text), "\ufeff"))
 	parsed, err := url.Parse(address)
 	if err != nil || !slices.Contains([]string{"http", "https"}, parsed.Scheme) || parsed.Host == "" || strings.Contains(address, " ") {
-		return "", errors.New("the URL must begin with https:// or http://, and be one valid URL without spaces")
+		return "", errhint.Errorf("in a user name or password, percent-encode each of # % / ? @, as in %23 for #",
+			"the URL must begin with https:// or http://, and be one valid URL without spaces")
 	}
 	return address, nil
 }
@@ -102,6 +110,13 @@ func requestOnce(ctx context.Context, client *http.Client, method, address strin
 		return withoutURL(err)
 	}
 	defer response.Body.Close()
+	if method == http.MethodPost && slices.Contains(formatRefusals, response.StatusCode) {
+		return backoff.Permanent(errhint.Errorf("omen posts plain text. A webhook that needs JSON, as most chat services do, needs a program of your own as the target",
+			"HTTP %d %s", response.StatusCode, http.StatusText(response.StatusCode)))
+	}
+	if answer, _ := io.ReadAll(io.LimitReader(response.Body, 64)); string(answer) == unknownCheckAnswer { // else the status decides
+		return backoff.Permanent(errors.New("the service has no check with that URL"))
+	}
 	return checkStatus(response.StatusCode)
 }
 
