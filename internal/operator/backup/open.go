@@ -54,6 +54,9 @@ func Open(path string) (*Backup, error) {
 		return b, nil
 	}
 	snapshot, err := inspectSnapshot(b.SnapshotPath, "")
+	if errors.Is(err, fs.ErrNotExist) && b.ArchivePath != "" {
+		return nil, errhint.Errorf("put the backup's snapshot next to its .zip file, under that name", "%w", err)
+	}
 	if err != nil {
 		return nil, errhint.Errorf(damagedHint, "%w", err)
 	}
