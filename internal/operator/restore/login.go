@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +42,12 @@ func (r *Restore) submitKeys(bao *openbao.Client, threshold int) error {
 			return err
 		}
 		words := strings.Fields(key) // the operator may have pasted "Unseal Key 1:" too
-		r.secrets.unsealKeys = append(r.secrets.unsealKeys, words[len(words)-1])
+		key = words[len(words)-1]
+		if slices.Contains(r.secrets.unsealKeys, key) { // OpenBao would ignore it, and stay sealed
+			r.Operator.Say("You have already entered that key. OpenBao needs %d different ones.", threshold)
+			continue
+		}
+		r.secrets.unsealKeys = append(r.secrets.unsealKeys, key)
 	}
 	bao.Unseal(r.secrets.unsealKeys...)
 	if err := bao.Err(); openbao.IsResponseError(err) {

@@ -164,7 +164,10 @@ func TestRestoreChangesNothingUntilConfirmed(t *testing.T) {
 		edit func(*Restore, *operator)
 		want string
 	}{
-		"wrong key":                        {func(_ *Restore, o *operator) { o.answers[0] = strings.Repeat("A", len(s.unsealKeys[0])) }, "the unseal key is wrong"},
+		"wrong key": {func(_ *Restore, o *operator) { o.answers[0] = strings.Repeat("A", len(s.unsealKeys[0])) }, "the unseal key is wrong"},
+		"one key twice": {func(_ *Restore, o *operator) {
+			o.answers = []string{o.answers[0], o.answers[0], o.answers[1], "guest", password}
+		}, "not an administrator's"},
 		"no administrator":                 {func(_ *Restore, o *operator) { o.answers[2], o.answers[3] = "guest", password }, "not an administrator's"},
 		"declined":                         {func(_ *Restore, o *operator) { o.onConfirm = func() error { return errors.New("declined") } }, "declined"},
 		"other host name":                  {func(r *Restore, _ *operator) { r.Name = "web3" }, `this machine is called "web3"`},
