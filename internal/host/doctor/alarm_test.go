@@ -106,7 +106,7 @@ func TestAlarmExamplesMatchDocs(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/monitoring.md")
 	must.OK(t, err)
 	for _, name := range []string{"mail", "ntfy"} {
-		if _, line, _ := strings.Cut(readAlarmExample(t, name), "\n"); !strings.Contains(string(page), line) {
+		if _, line, _ := strings.Cut(readAlarmExample(t, name), "\n"); !strings.Contains(string(page), strings.TrimSpace(line)) {
 			t.Errorf("docs/monitoring.md does not have %s", line)
 		}
 	}
