@@ -13,6 +13,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"funlab.casa/omen/internal/testutil/must"
 	"funlab.casa/omen/internal/testutil/testenv"
@@ -36,7 +37,7 @@ func Enter(t *testing.T) bool {
 	testenv.Require(t, testenv.Root())
 	t.Parallel()
 	shrinkTCPTable()
-	command := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m")
+	command := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout="+childTimeout(t).String())
 	command.Env = append(os.Environ(), childEnv+"="+t.Name())
 	command.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	output, err := command.CombinedOutput()
@@ -48,6 +49,16 @@ func Enter(t *testing.T) bool {
 		t.Fatalf("inside: %v\n%s", err, output)
 	}
 	return false
+}
+
+// childTimeout lets the child time out just before its parent would, so that the output has the child's stacks.
+// Zero means no limit.
+func childTimeout(t *testing.T) time.Duration {
+	deadline, hasDeadline := t.Deadline()
+	if !hasDeadline {
+		return 0
+	}
+	return max(time.Second, time.Until(deadline)*9/10)
 }
 
 // EnterWithoutState is like [Enter], and also hides /var/lib. Code that uses omen-agent's default
