@@ -54,7 +54,7 @@ func newAptSite(ctx context.Context, network *testnet.Network, neighbours int, q
 	return s, s.pollUntilAll(ctx, isAttested)
 }
 
-// installPackages gives the host the packages of [serverList], and no others.
+// installPackages installs only the packages of [serverList] on the host.
 func (s *aptSite) installPackages(ctx context.Context) error {
 	if err := s.useSources(ctx, s.host, "main"); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 // quietPolls includes the polls after a restart.
 const quietPolls = 30
 
-// quietCost is what a fleet costs in [quietPolls] polls during which nothing changes.
+// quietCost counts the requests and audit bytes of [quietPolls] polls during which nothing changes.
 type quietCost struct {
 	requests   int // of omen-agent on the tenant's host, to OpenBao and the verifier
 	auditBytes int // for all hosts

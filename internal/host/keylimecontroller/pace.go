@@ -20,7 +20,7 @@ const (
 	maxExcuse = 5 * time.Minute
 )
 
-// A pace is how often the verifier has lately attested one agent.
+// A pace holds the recent times between the attestations of one agent.
 type pace struct {
 	count         int // the agent's attestations until lastAttested
 	lastAttested  time.Time
@@ -46,7 +46,7 @@ func (earlier paces) next(agents map[string]keylimeapi.AgentStatus) paces {
 		before, isKnown := earlier[uuid]
 		now := pace{count: agent.Count, lastAttested: agent.LastAttested, quoteInterval: agent.QuoteInterval}
 		switch {
-		case !isKnown || now.count < before.count || before.lastAttested.IsZero(): // the count starts anew when an agent is added again
+		case !isKnown || now.count < before.count || before.lastAttested.IsZero(): // the count restarts when an agent is added again
 		case now.count == before.count:
 			now.gaps = before.gaps
 		default:
@@ -86,7 +86,8 @@ func (all paces) excuseLateQuotes(agents map[string]keylimeapi.AgentStatus, resp
 	}
 	for uuid, agent := range agents {
 		if agent.Overdue > 0 && agent.Overdue <= min(delaySpread*delay, maxExcuse) {
-			agent.Verdict, agent.Reason = keylimeapi.VerdictAttested, ""
+			agent.Verdict = keylimeapi.VerdictAttested
+			agent.Reason = ""
 			agents[uuid] = agent
 		}
 	}

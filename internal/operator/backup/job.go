@@ -51,8 +51,8 @@ type Result struct {
 	LeftOut []string `json:"left_out,omitempty"`
 }
 
-// Run saves and copies a backup, and then deletes old backups. If only the archive fails, in part or whole, Run
-// still saves and copies the rest, and returns an error at the end.
+// Run saves a backup, thins the backups of changes, copies the new one, and then deletes expired backups. If only the
+// archive fails, in part or whole, Run still saves and copies the rest, and returns an error at the end.
 func (j Job) Run(ctx context.Context) (Result, error) {
 	lock := newDirLock(j.Dir)
 	if _, err := lock.TryLockContext(ctx, time.Second); err != nil {
